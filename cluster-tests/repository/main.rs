@@ -7,6 +7,7 @@
 
 mod imports;
 mod manual;
+mod platforms;
 
 fn root() -> &'static std::path::Path {
     std::path::Path::new(env!("CARGO_MANIFEST_DIR"))

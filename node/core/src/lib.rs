@@ -4,6 +4,12 @@
 //! whole cluster of these cores in one thread. A module imports only modules that are listed above it, here and inside
 //! each group; `cluster-tests/repository/imports` checks that.
 
+// `.cargo/config.toml` refuses these earlier, but `cargo install --git` and `RUSTFLAGS` bypass it.
+#[cfg(not(target_pointer_width = "64"))]
+compile_error!(
+    "Mainstay needs a 64-bit target, because it keeps 64-bit times and tokens in a usize"
+);
+
 pub mod ids;
 pub mod limits;
 pub mod time;

@@ -25,6 +25,9 @@ const API_PART: usize = 8;
 /// … and of clients that are only refused.
 const REFUSALS_PART: usize = 16;
 
+/// macOS reports no hard limit, but may refuse a soft limit above this. Its default is only 256.
+const MACOS_OPEN_MAX: u64 = 10_240;
+
 const OPEN: &str = "mainstay_open_files";
 const LIMIT: &str = "mainstay_open_files_limit";
 const CONNECTIONS: &str = "mainstay_connection_files";
@@ -60,9 +63,12 @@ impl Files {
         let limit = getrlimit(Resource::Nofile);
         let mut raised = limit;
         raised.current = limit.maximum;
+        if cfg!(target_os = "macos") && limit.maximum.is_none() {
+            raised.current = limit.current.max(Some(MACOS_OPEN_MAX));
+        }
         // What cannot be raised stays as it is; whether that is enough, the caller looks at.
         let limit = match setrlimit(Resource::Nofile, raised) {
-            Ok(()) => limit.maximum,
+            Ok(()) => raised.current,
             Err(_) => limit.current,
         };
         Self::new(limit.map_or(usize::MAX, |limit| {

@@ -54,8 +54,8 @@ pub fn listen(address: impl Into<ListenAddress>) -> io::Result<TcpListener> {
 
 fn open(address: SocketAddr, only_ipv6: bool) -> io::Result<TcpListener> {
     let domain = Domain::for_address(address);
-    let kind = Type::STREAM.nonblocking().cloexec();
-    let socket = Socket::new(domain, kind, Some(Protocol::TCP))?;
+    let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
+    socket.set_nonblocking(true)?;
     if address.is_ipv6() {
         socket.set_only_v6(only_ipv6)?;
     }
@@ -67,6 +67,9 @@ fn open(address: SocketAddr, only_ipv6: bool) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)?;
     Ok(socket.into())
 }
+
+/// Whether [`refuse`] works. On macOS a socket listens until it is closed.
+pub(crate) const CAN_REFUSE: bool = cfg!(target_os = "linux");
 
 /// Has the system refuse connections. The address stays taken until the socket is closed, unless the system chose its port.
 ///
@@ -96,7 +99,7 @@ pub fn listen_again(listener: &impl AsFd) -> io::Result<()> {
 pub fn set_options(stream: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(stream);
     set_common_options(&socket)?;
-    socket.set_tcp_user_timeout(Some(USER_TIMEOUT))
+    set_user_timeout(&socket, USER_TIMEOUT)
 }
 
 /// Sets when TCP gives up on an MQTT client. One with a keep-alive may be unreachable until that runs out, as a sleeping modem
@@ -108,7 +111,7 @@ pub fn set_options(stream: &TcpStream) -> io::Result<()> {
 pub fn set_client_timeouts(stream: &impl AsFd, keep_alive: Duration) -> io::Result<()> {
     let socket = SockRef::from(stream);
     if keep_alive.is_zero() {
-        return socket.set_tcp_user_timeout(Some(USER_TIMEOUT));
+        return set_user_timeout(&socket, USER_TIMEOUT);
     }
     let idle = (keep_alive * 3 / 2).max(KEEPALIVE_IDLE);
     if idle > KEEPALIVE_IDLE {
@@ -119,14 +122,25 @@ pub fn set_client_timeouts(stream: &impl AsFd, keep_alive: Duration) -> io::Resu
         sockopt::set_tcp_keepintvl(stream, KEEPALIVE_MAX)?;
     }
     // Linux closes by this, however many probes were lost, and retransmits for as long.
-    socket.set_tcp_user_timeout(Some(idle + USER_TIMEOUT))
+    set_user_timeout(&socket, idle + USER_TIMEOUT)
 }
 
 /// To be called before the node closes a client that may be unreachable. The kernel would otherwise keep the closed socket and
 /// its buffer for as long as [`set_client_timeouts`] allowed, which can be a day.
 pub fn shorten_timeout(stream: &impl AsFd) {
     // It fails only for a socket that is gone.
-    let _ = SockRef::from(stream).set_tcp_user_timeout(Some(USER_TIMEOUT));
+    let _ = set_user_timeout(&SockRef::from(stream), USER_TIMEOUT);
+}
+
+#[cfg(target_os = "linux")]
+fn set_user_timeout(socket: &Socket, timeout: Duration) -> io::Result<()> {
+    socket.set_tcp_user_timeout(Some(timeout))
+}
+
+/// macOS lacks TCP_USER_TIMEOUT, so keepalive probes and its own limit on retransmissions decide.
+#[cfg(not(target_os = "linux"))]
+fn set_user_timeout(_: &Socket, _: Duration) -> io::Result<()> {
+    Ok(())
 }
 
 fn set_common_options(socket: &Socket) -> io::Result<()> {
@@ -139,6 +153,7 @@ fn set_common_options(socket: &Socket) -> io::Result<()> {
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
 

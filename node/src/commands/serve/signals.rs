@@ -146,7 +146,10 @@ async fn listen(
 /// Whether this process was started with SIGHUP ignored.
 fn ignores_hangup() -> bool {
     const HANGUP: u64 = 1;
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let Ok(status) = std::fs::read_to_string("/proc/self/status") else {
+        // macOS has no `/proc`. `nohup` also takes the output away from the terminal.
+        return !io::IsTerminal::is_terminal(&io::stdout());
+    };
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
     ignored.is_some_and(|mask| mask & HANGUP != 0)

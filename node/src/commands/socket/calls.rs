@@ -25,6 +25,8 @@ use tonic::{Response, Status};
 
 use super::released_paths;
 
+/// The size of `sun_path`, which includes a final NUL.
+pub(super) const PATH_BYTES: usize = if cfg!(target_os = "linux") { 108 } else { 104 };
 /// A node that does not answer within this is passed over for another of the folder.
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// Seeding hashes passwords and commits.
@@ -61,7 +63,7 @@ pub enum Error {
     #[error("{} belongs to another user; run this command as root or as the user of the node", path.display())]
     Forbidden { path: PathBuf },
     /// The socket's path is longer than a Unix socket's can be.
-    #[error("{}: the path of a Unix socket must be shorter than 108 bytes; use a shorter data directory", path.display())]
+    #[error("{}: the path of a Unix socket must be shorter than {PATH_BYTES} bytes; use a shorter data directory", path.display())]
     PathTooLong { path: PathBuf },
     /// Nobody listens at the socket: its node was killed.
     #[error("no node is running in \"{}\"", path.display())]
@@ -260,7 +262,7 @@ where
 
 async fn connect(data: &Path) -> Result<Client, Error> {
     let path = socket_path(data);
-    if path.as_os_str().len() >= 108 {
+    if path.as_os_str().len() >= PATH_BYTES {
         return Err(Error::PathTooLong { path });
     }
     let client = ApiClient::local(&path, released_paths::to_released).await;

@@ -11,7 +11,7 @@ use tokio::net::UnixListener;
 use crate::{
     api::{ApiBindings, Origin},
     commands::socket::{
-        calls::{Error as ClientError, socket_path},
+        calls::{Error as ClientError, PATH_BYTES, socket_path},
         released_paths,
     },
     runtime::{
@@ -41,7 +41,7 @@ pub fn serve(
     tasks: &Tasks,
 ) -> io::Result<impl Future<Output = Result<(), Infallible>> + use<>> {
     let path = socket_path(data);
-    if path.as_os_str().len() >= 108 {
+    if path.as_os_str().len() >= PATH_BYTES {
         return Err(io::Error::other(ClientError::PathTooLong { path }));
     }
     // This process has locked the data directory, so an existing socket is stale.

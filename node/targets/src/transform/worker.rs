@@ -74,28 +74,28 @@ fn run(memory_bytes: u64) -> io::Result<ExitCode> {
 /// jq has no function that opens a file or a socket. Without descriptors, a bug in the interpreter cannot do so either.
 fn confine(memory_bytes: u64) -> io::Result<()> {
     // These are not needed for safety, and a container may refuse them.
+    #[cfg(target_os = "linux")]
     let _ = rustix::thread::set_name(c"mainstay-jq");
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     let _ = rustix::process::nice(NICENESS);
-    for (resource, limit) in [
-        (Resource::Data, memory_bytes),
-        (Resource::Core, 0),
-        (Resource::Nofile, 0),
-    ] {
-        let limit = Some(
-            getrlimit(resource)
-                .maximum
-                .map_or(limit, |hard| hard.min(limit)),
-        );
-        setrlimit(
-            resource,
-            Rlimit {
-                current: limit,
-                maximum: limit,
-            },
-        )?;
+    // On macOS this limit would count reserved address space, so only the time limit ends a program that grows.
+    if cfg!(target_os = "linux") {
+        lower_limit(Resource::Data, memory_bytes)?;
     }
-    Ok(())
+    lower_limit(Resource::Core, 0)?;
+    lower_limit(Resource::Nofile, 0)
+}
+
+fn lower_limit(resource: Resource, limit: u64) -> io::Result<()> {
+    let hard = getrlimit(resource).maximum;
+    let limit = Some(hard.map_or(limit, |hard| hard.min(limit)));
+    Ok(setrlimit(
+        resource,
+        Rlimit {
+            current: limit,
+            maximum: limit,
+        },
+    )?)
 }
 
 /// Counts CPU time, so that a busy or frozen machine makes no dead letters.

@@ -68,6 +68,13 @@ impl ClientListener {
                 // Its sender lives as long as this.
                 _ = is_open.wait_for(|is_open| !is_open) => {}
             }
+            if !sockets::CAN_REFUSE {
+                tokio::select! {
+                    () = self.close_each(Backlog::new(&socket)) => {}
+                    _ = is_open.wait_for(|is_open| *is_open) => {}
+                }
+                continue;
+            }
             // The backlog is dropped by now: watching a socket that does not listen would wake the runtime without end.
             sockets::refuse(&socket)?;
             drop(is_open.wait_for(|is_open| *is_open).await);
@@ -103,6 +110,15 @@ impl ClientListener {
                 applied: self.context.connected.applied(),
             };
             self.admit(stream, newcomer);
+        }
+    }
+
+    /// Takes the place of [`sockets::refuse`], so that clients do not wait in the backlog of a node that is draining.
+    async fn close_each(&self, mut backlog: Backlog<'_>) {
+        loop {
+            if let Err(error) = backlog.accept().await {
+                self.accept_failed(&error).await;
+            }
         }
     }
 

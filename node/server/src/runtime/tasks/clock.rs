@@ -1,10 +1,16 @@
-//! The clock: CLOCK_BOOTTIME, which counts the time that the machine was suspended.
+//! The monotonic clock, which also counts the time that the machine was suspended.
 //!
 //! A lease that is measured on a clock that stands still during a suspend would outlive its end. Drivers read it
 //! once a round and pass it on as an argument.
 
 use mainstay_core::time::{Moment, WallTime};
 use rustix::time::{ClockId, clock_gettime};
+
+#[cfg(target_os = "linux")]
+const MONOTONIC: ClockId = ClockId::Boottime;
+/// On macOS, CLOCK_MONOTONIC keeps running during sleep.
+#[cfg(not(target_os = "linux"))]
+const MONOTONIC: ClockId = ClockId::Monotonic;
 
 /// The present moment, in milliseconds since boot.
 pub fn now() -> Moment {
@@ -22,7 +28,7 @@ pub fn nanos() -> u64 {
     if let Some(nanos) = crate::runtime::simulated::nanos() {
         return nanos;
     }
-    let time = clock_gettime(ClockId::Boottime);
+    let time = clock_gettime(MONOTONIC);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     let rest = u64::try_from(time.tv_nsec).unwrap_or(0);
     seconds.saturating_mul(1_000_000_000).saturating_add(rest)

@@ -2,20 +2,22 @@
 
 use std::{io, panic::resume_unwind, thread};
 
-use rustix::{
-    process::{getpid, getpriority_process, setpriority_process},
-    thread::gettid,
-};
-
-/// Where threads compete for a core, this leaves about a tenth of a normal thread's share.
-const NICE_INCREMENT: i32 = 10;
-
 /// Lowers the priority of the calling thread permanently. Threads that it starts inherit that priority.
+///
+/// It does nothing on macOS, where all threads of a process share one nice value.
 pub fn lower_priority() {
-    // Relative to the main thread, since an operator may have set the node's nice value.
-    if let Ok(nice) = getpriority_process(Some(getpid())) {
-        // If a sandbox forbids this, the thread only competes harder.
-        let _ = setpriority_process(Some(gettid()), nice + NICE_INCREMENT);
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::process::{getpid, getpriority_process, setpriority_process};
+
+        /// Where threads compete for a core, this leaves about a tenth of a normal thread's share.
+        const NICE_INCREMENT: i32 = 10;
+
+        // Relative to the main thread, since an operator may have set the node's nice value.
+        if let Ok(nice) = getpriority_process(Some(getpid())) {
+            // If a sandbox forbids this, the thread only competes harder.
+            let _ = setpriority_process(Some(rustix::thread::gettid()), nice + NICE_INCREMENT);
+        }
     }
 }
 
@@ -35,7 +37,10 @@ pub(crate) fn run_at_low_priority<T: Send>(
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
+    use rustix::{process::getpriority_process, thread::gettid};
+
     use super::*;
 
     #[test]

@@ -14,10 +14,7 @@ use std::{
     time::Duration,
 };
 
-use rustix::{
-    fs::{FallocateFlags, fallocate},
-    io::Errno,
-};
+use rustix::io::Errno;
 use sled::IVec;
 use tokio::sync::mpsc;
 
@@ -223,7 +220,7 @@ impl Disk {
             return true;
         }
         loop {
-            match fallocate(file, FallocateFlags::KEEP_SIZE, 0, needed) {
+            match preallocate(file, needed) {
                 Err(Errno::INTR) => {}
                 Err(Errno::NOSPC | Errno::DQUOT) => return false,
                 // A file system that cannot promise room, or a disk that is broken: the write will say so.
@@ -271,4 +268,15 @@ pub(super) enum Item {
     Put(Vec<Weak<Message>>),
     /// There are chunks without a message.
     Forgotten,
+}
+
+/// Reserves blocks without changing the file's size.
+#[cfg(target_os = "linux")]
+fn preallocate(file: &File, bytes: u64) -> Result<(), Errno> {
+    rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn preallocate(_: &File, _: u64) -> Result<(), Errno> {
+    Err(Errno::NOTSUP)
 }
