@@ -112,7 +112,8 @@ class Machine:
 
 @pytest.fixture
 def machine(tmp_path_factory):
-    missing = [tool for tool in ["unshare", "nsenter", "stdbuf", "mosquitto_pub", "mosquitto_sub"] if not shutil.which(tool)]
+    tools = ["unshare", "nsenter", "stdbuf", "script", "mosquitto_pub", "mosquitto_sub"]
+    missing = [tool for tool in tools if not shutil.which(tool)]
     if missing or subprocess.run(["unshare", "-rn", "true"], check=False).returncode:
         why = f"the first minutes are NOT tested: they need {', '.join(missing) or 'user and network namespaces'}"
         (pytest.fail if os.environ.get("CI") else pytest.skip)(why)
@@ -157,8 +158,9 @@ def test_the_readme_leads_to_a_message_that_survives_a_restart(machine):
 
 
 def test_the_readme_needs_no_other_program_and_its_tables_show_no_generated_id(machine):
-    (_, export, serve), (_, add), (publish, subscribe), daily, _ = commands("README.md", "Quick start")
-    status, clients, get, integrate = daily
+    (_, export, serve), (_, add), (publish, subscribe), daily, *_ = commands("README.md", "Quick start")
+    export_again, status, clients, get, integrate, keep, publish_again, read = daily
+    assert export_again == export
     machine.export(export)
     machine.serve(serve)
     added = machine.attempt(add)
@@ -175,9 +177,15 @@ def test_the_readme_needs_no_other_program_and_its_tables_show_no_generated_id(m
 
     webhook = machine.processes.pipe(machine.command(f"python3 -c {shlex.quote(WEBHOOK)}"), machine.environment)
     assert webhook.stdout.readline() == "up\n"
-    machine.run(integrate.replace("URL", "http://localhost:8000/hook"))
-    machine.run(publish)
-    assert "demo/hello" in webhook.stdout.readline()
+    created = machine.attempt(integrate.replace("URL", "http://localhost:8000/hook"))
+    assert created.stderr.startswith("created the integration hook") and "\nname: hook\n" in created.stdout
+    on_terminal = machine.run(f"script -qec {shlex.quote(keep.replace('mainstay', binary()))} /dev/null")
+    assert on_terminal == "created the stream demo, which keeps demo/# for 7d, up to 256.0 MiB\n"
+    empty = machine.attempt(read)
+    assert (empty.returncode, empty.stdout) == (0, "") and "the stream demo is empty" in empty.stderr
+    machine.run(publish_again.replace("PASSWORD", added.stdout.strip()))
+    assert json.loads(webhook.stdout.readline())["payload"] == "again"
+    assert machine.run(read).endswith(" again\n")
 
     client_id = re.search(r"mainstay-\w+", listed)[0]
     logs = f"logs --user alice --client-id {client_id}"

@@ -63,6 +63,7 @@ fn all_that_is_released_has_one_version() {
             format!("appVersion: \"{version}\""),
             1,
         ),
+        ("README.md", format!("mainstay:{version}"), 2),
         ("helm/mainstay/README.md", format!("mainstay:{version}"), 2),
         (
             "node/docs/install/single-node.md",

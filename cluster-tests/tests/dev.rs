@@ -134,7 +134,18 @@ fn the_printed_lines_work_as_they_stand() {
         assert!(devices.contains("device-1"), "{devices}");
 
         let kill = line_with(&printed, "Failover:").trim_start_matches("Failover:");
-        assert!(kill.contains(&format!(" {} ", cluster.pid(1))), "{kill}");
+        let leader = cluster.leader().await;
+        assert!(
+            kill.contains(&format!(" {} ", cluster.pid(leader))),
+            "{kill}"
+        );
+        run(&cluster, shell(kill), "kill.out").await;
+        until("another node leads", SOON, || async {
+            let name = cluster.status().await?.leader;
+            (!name.is_empty() && name != format!("n{leader}")).then_some(())
+        })
+        .await;
+        paste_pair(&cluster, &printed, "failover").await;
     });
 }
 

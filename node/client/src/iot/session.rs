@@ -1,14 +1,18 @@
 //! One command's connection to the API, and how its answers are printed.
 
-use std::sync::OnceLock;
+use std::{
+    io::{self, IsTerminal},
+    sync::OnceLock,
+};
 
+use prost::Message;
 use prost_reflect::{DynamicMessage, Kind, Value as Field};
 use tonic::Code;
 
 use super::{Error, fields, limit::Limit, single_broker};
 use crate::{
     api::{self, ApiClient, Dynamic, Settings},
-    output::{Names, Printer, Table, Value, of_message, warn_of_missing_nodes},
+    output::{Names, Printer, Table, Value, note, of_message, warn_of_missing_nodes},
 };
 
 /// As many as the API gives at once.
@@ -241,6 +245,28 @@ impl<'a> Session<'a> {
     ) -> Result<(), Error> {
         let operation = self.api.call(service, method, request).await?;
         self.finish(operation, no_wait, made).await
+    }
+
+    /// Calls `Create`. People get a sentence from `describe`, which on a terminal replaces the record that scripts read.
+    pub(super) async fn create<T: Message + Default>(
+        &self,
+        service: &str,
+        request: Dynamic<'_>,
+        no_wait: bool,
+        describe: fn(&T) -> String,
+    ) -> Result<(), Error> {
+        let operation = self.api.call(service, "Create", request).await?;
+        if no_wait || !self.printer.is_text() {
+            return self.finish(operation, no_wait, None).await;
+        }
+        let Some(created) = self.response(operation).await? else {
+            return Ok(());
+        };
+        note(&format!("created {}", describe(&fields::typed(&created)?)));
+        if io::stdout().is_terminal() {
+            return Ok(());
+        }
+        self.print(&created)
     }
 
     /// Waits for an operation unless told otherwise, and prints what it returned.

@@ -120,7 +120,13 @@ fn cluster_text(status: &ClusterStatus, statistics: &ClusterStatistics) -> Strin
         statistics.offline_sessions
     );
     for line in &status.under_way {
-        out += &format!("in progress: {line}\n");
+        // A missing voter is a state, which does not end by itself.
+        let label = if line.contains("quorum") {
+            "warning"
+        } else {
+            "in progress"
+        };
+        out += &format!("{label}: {line}\n");
     }
     let table = Table::of(HEADERS, &status.members, |member| row(member, status));
     let tables = with_data_groups(table.plain(), status);

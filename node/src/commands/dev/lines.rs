@@ -38,13 +38,23 @@ impl Programs {
 /// The screen that is printed once the cluster is ready: at most 24 lines, also with nine nodes.
 pub(super) fn screen(
     manifest: &Manifest,
+    leader: &str,
     directory: &Path,
     logs: Option<&Path>,
     console: &str,
     programs: &Programs,
 ) -> String {
     let nodes = &manifest.nodes;
-    let (first, last) = (&nodes[0], &nodes[nodes.len() - 1]);
+    // The clients avoid the node that the failover kills. With fewer than three nodes, the others would be no majority.
+    let killed = nodes
+        .iter()
+        .find(|node| node.name == leader && nodes.len() >= 3);
+    let others = Vec::from_iter(
+        nodes
+            .iter()
+            .filter(|node| killed.is_none() || node.name != leader),
+    );
+    let (first, last) = (others[0], others[others.len() - 1]);
     let (count, subscriber, publisher) = match nodes.len() {
         1 => ("1 node".to_owned(), String::new(), String::new()),
         count => (
@@ -69,10 +79,8 @@ Subscribe in one terminal{subscriber}, then publish in another{publisher}:
         let _ = writeln!(text, "{label:<12} {value}");
     };
     row("Console:", console.to_owned());
-    // With three or more nodes this one is used by neither client, and the others are a majority.
-    if let [_, spare, _, ..] = &nodes[..] {
-        let Node { pid, name, .. } = spare;
-        let kill = format!("kill -9 {pid}  # stops {name}; then publish again");
+    if let Some(Node { pid, name, .. }) = killed {
+        let kill = format!("kill -9 {pid}  # stops the leader {name}; then publish again");
         row("Failover:", kill);
     }
     let (mainstay, data) = (&programs.mainstay, quoted(directory));
@@ -213,7 +221,14 @@ mod tests {
             let pids: Vec<u32> = (4_194_000..).take(count.into()).collect();
             let manifest = Manifest::new("ca.crt".to_owned(), &secrets, &pids);
             let directory = Path::new("/tmp/it's here");
-            let text = screen(&manifest, directory, Some(directory), "link", &programs);
+            let text = screen(
+                &manifest,
+                "n1",
+                directory,
+                Some(directory),
+                "link",
+                &programs,
+            );
             assert!(text.lines().count() <= 24, "{text}");
             for (index, pid) in pids.iter().enumerate() {
                 let row = format!("\nn{index}    {pid}  {}", 1883 + 10 * index);

@@ -84,7 +84,8 @@ async fn serve_all(
     let programs = Programs::find();
     let logs = logs.map(|logs| logs.directory.as_path());
     let console = console_proxy::start(&folder.path, 0).await?;
-    let screen = lines::screen(&manifest, &folder.path, logs, &console, &programs);
+    let leader = socket::status(&folder.node(0)).await?.leader;
+    let screen = lines::screen(&manifest, &leader, &folder.path, logs, &console, &programs);
     write!(io::stdout(), "{screen}").map_err(Error::Output)?;
     let data = lines::quoted(&folder.path);
     let dev = format!("{} dev --data {data}", programs.mainstay);

@@ -90,8 +90,12 @@ impl Create {
         request.push(("target", new_target(&changes, kind)?));
         request.push(self.parent.id_field(session).await?);
         let service = Kind::Integration.service();
+        let describe = |created: &Integration| {
+            let Integration { name, id, .. } = created;
+            format!("the integration {name} with the ID {id}")
+        };
         session
-            .change(service, "Create", request, self.waiting.no_wait)
+            .create(service, request, self.waiting.no_wait, describe)
             .await
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use mainstay_proto::mainstay::v1::Stream;
 use prost_reflect::Value;
 
 use super::{STREAMS, selector::WhichStream};
@@ -10,6 +11,7 @@ use crate::{
     api::Dynamic,
     duration,
     iot::{Error, args::AsyncFlag, fields, integration::parse_size, session::Session},
+    size,
 };
 
 #[derive(Debug, Args)]
@@ -34,7 +36,11 @@ pub struct Edit {
 
 impl Edit {
     pub(super) async fn create(&self, session: &Session<'_>) -> Result<(), Error> {
-        self.send(session, "Create", self.given()?).await
+        let mut request = self.given()?;
+        request.extend(self.which.request(session).await?);
+        session
+            .create(STREAMS, request, self.waiting.no_wait, describe)
+            .await
     }
 
     pub(super) async fn update(&self, session: &Session<'_>) -> Result<(), Error> {
@@ -46,7 +52,10 @@ impl Edit {
             ));
         }
         request.push(("update_mask", fields::mask(&paths)?));
-        self.send(session, "Update", request).await
+        request.extend(self.which.request(session).await?);
+        session
+            .change(STREAMS, "Update", request, self.waiting.no_wait)
+            .await
     }
 
     fn given(&self) -> Result<Dynamic<'static>, Error> {
@@ -62,18 +71,17 @@ impl Edit {
             .filter_map(|(field, value)| Some((field, value?)))
             .collect())
     }
+}
 
-    async fn send(
-        &self,
-        session: &Session<'_>,
-        method: &str,
-        mut request: Dynamic<'static>,
-    ) -> Result<(), Error> {
-        request.extend(self.which.request(session).await?);
-        session
-            .change(STREAMS, method, request, self.waiting.no_wait)
-            .await
-    }
+fn describe(stream: &Stream) -> String {
+    let age = stream.max_age.and_then(|age| age.try_into().ok());
+    format!(
+        "the stream {}, which keeps {} for {}, up to {}",
+        stream.name,
+        stream.mqtt_topics.join(", "),
+        duration::text(age.unwrap_or_default()),
+        size::text(stream.max_bytes as f64),
+    )
 }
 
 fn parse_age(text: &str) -> Result<Duration, &'static str> {

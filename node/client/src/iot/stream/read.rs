@@ -66,6 +66,13 @@ impl Read {
             name: self.which.name.clone(),
         };
         let stream: Stream = session.api().query(STREAMS, "Get", &get).await?;
+        if stream.messages == 0 && !self.follow {
+            note(&format!(
+                "note: the stream {} is empty; it keeps what is published to {} from now on",
+                stream.name,
+                stream.mqtt_topics.join(", ")
+            ));
+        }
         position::note_early_start(session, &get.space_id, &get.name, self.from).await?;
         match self.print_pages(session, &stream).await? {
             0 => Ok(()),
