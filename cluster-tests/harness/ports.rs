@@ -71,7 +71,7 @@ fn is_free(port: u16) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, path::Path};
+    use std::{fs, path::Path, process::Command};
 
     use super::*;
 
@@ -105,11 +105,11 @@ mod tests {
             .unwrap()
             .map(|file| file.unwrap().path())
         {
-            if path.extension().is_none_or(|extension| extension != "json") {
+            if !path.to_string_lossy().ends_with(".json.gz") {
                 continue;
             }
-            let manifest: serde_json::Value =
-                serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+            let unpacked = Command::new("gzip").arg("-dc").arg(&path).output().unwrap();
+            let manifest: serde_json::Value = serde_json::from_slice(&unpacked.stdout).unwrap();
             let number = |key: &str| manifest[key].as_u64().unwrap() as u16;
             for first in (0..number("nodes")).map(|node| number("port_base") + node * BLOCK) {
                 assert!(reserve(first, 1).is_none(), "{}", path.display());

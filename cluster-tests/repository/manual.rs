@@ -119,15 +119,23 @@ fn the_readme_is_short() {
 }
 
 #[test]
-fn every_release_in_the_changelog_begins_with_upgrade_notes() {
+fn every_release_in_the_changelog_begins_with_five_highlights_and_its_known_issues() {
     let changelog = fs::read_to_string(root().join("CHANGELOG.md")).unwrap();
     let releases: Vec<&str> = changelog.split("\n## ").skip(1).collect();
     assert!(!releases.is_empty());
     for release in releases {
         let (version, entry) = release.split_once('\n').unwrap();
-        assert!(
-            entry.starts_with("\n### Upgrade notes\n\n- "),
-            "{version} must begin with a list of what an operator must do or check"
+        let sections: Vec<&str> = entry.split("\n### ").skip(1).take(3).collect();
+        let titles = Vec::from_iter(sections.iter().filter_map(|text| text.lines().next()));
+        assert_eq!(
+            titles,
+            ["Highlights", "Known issues", "Upgrade notes"],
+            "{version}"
+        );
+        assert_eq!(
+            sections[0].matches("\n- ").count(),
+            5,
+            "highlights of {version}"
         );
     }
 }
@@ -135,11 +143,12 @@ fn every_release_in_the_changelog_begins_with_upgrade_notes() {
 /// A new cluster has every feature, so other pages would only distract with them.
 #[test]
 fn only_pages_about_upgrades_and_development_explain_feature_levels() {
-    const ALLOWED: [&str; 5] = [
+    const ALLOWED: [&str; 6] = [
         "CHANGELOG.md",
         "node/docs/develop",
         "node/docs/operate/kubernetes-operations.md",
         "node/docs/operate/rolling-upgrade.md",
+        "node/docs/reference/feature-levels.md",
         "node/docs/reference/glossary.md",
     ];
     let root = root();

@@ -34,10 +34,12 @@ def server_core() -> Iterator[None]:
 
 @contextlib.contextmanager
 def quota(pids: Iterable[int], cores: float) -> Iterator[None]:
-    """Limits each process to so many cores, in a control group below its own."""
+    """Limits each process to so many cores, in a control group of its own."""
     with contextlib.ExitStack() as stack:
         for pid in pids:
-            parent, file, value = _cpu_group(pid, round(cores * PERIOD_US))
+            own, file, value = _cpu_group(pid, round(cores * PERIOD_US))
+            # In cgroup v2, a group with processes cannot pass controllers on, so the new one is its sibling.
+            parent = own.parent if file == "cpu.max" and own != CGROUPS else own
             group = parent / f"mainstay-test-{pid}"
             try:
                 group.mkdir()
@@ -46,7 +48,7 @@ def quota(pids: Iterable[int], cores: float) -> Iterator[None]:
                 (group / "cgroup.procs").write_text(str(pid))
             except OSError as error:
                 raise NoQuota(f"cannot set a CPU quota: {error}") from None
-            stack.callback(_move_all, group, parent)
+            stack.callback(_move_all, group, own)
         yield
 
 
