@@ -59,7 +59,8 @@ jobs:
       - uses: actions/cache@v5
         with:
           path: target/released/mainstay-*
-          key: released-${{ hashFiles('cluster-tests/released/program') }}
+          # A cache is never updated, and the short form builds only the last release.
+          key: released-${{ inputs.long && 'all' || 'last' }}-${{ hashFiles('cluster-tests/released/program') }}
       - uses: actions/setup-go@v6
         if: inputs.long
         with:
