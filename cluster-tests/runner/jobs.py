@@ -80,9 +80,12 @@ RUST_ITEMS = "cluster-tests/released/check_rust_items.py"
 CARGO_INSTALL = "test_cargo_installs_the_commit_and_the_crates"
 ALERT_FAULTS = f"{PYTEST} -s cluster-tests/monitoring/test_faults.py"
 
-CHECK_MACOS = """
+# Zig has only libSystem of Apple's SDK. `macos-frameworks` lists the few other symbols that dependencies use.
+LINK_MACOS = """
 export PATH="$TOOLS-macos/bin:$TOOLS-macos/zig/bin:$PATH"
-cargo-zigbuild check $LOCKED -p mainstay --target aarch64-apple-darwin --target-dir "$TARGET/macos"
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+cargo-zigbuild rustc $LOCKED -p mainstay --bin mainstay --target aarch64-apple-darwin --target-dir "$TARGET/macos" \\
+  --config profile.dev.package.mainstay-core.opt-level=0 -- -L framework="$PWD/cluster-tests/runner/macos-frameworks"
 """
 
 BUILD_CLIENTS = "cd cluster-tests/clients && PYTHONPATH=.. python3 -c 'import adapters; adapters.rumqttc()'"
@@ -329,7 +332,7 @@ def long_checks() -> list[Job]:
             after=("build",)),
         Job("rust-items", "released", RUST_ITEMS, BACKGROUND, ("cargo-semver-checks",), uses_cargo=True),
         Job("macos-tools", "tools", "cluster-tests/runner/install macos-tools", LIGHT),
-        Job("macos", "macos", CHECK_MACOS, BACKGROUND, ("macos-tools",), uses_cargo=True, after=("build",)),
+        Job("macos", "macos", LINK_MACOS, BACKGROUND, ("macos-tools",), uses_cargo=True, after=("build",)),
         Job("advisories", "lint", ADVISORIES, LIGHT, ("cargo-deny",)),
         Job("sim-plants", "sim", plants, BACKGROUND, uses_cargo=True, after=("build",)),
     ]

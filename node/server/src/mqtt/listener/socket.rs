@@ -16,6 +16,12 @@ use rustix::{
 };
 use tokio::{io::AsyncReadExt, net::TcpStream};
 
+#[cfg(target_os = "linux")]
+const PEER_CLOSED: PollFlags = PollFlags::RDHUP;
+/// macOS reports this as soon as the peer has closed its direction.
+#[cfg(not(target_os = "linux"))]
+const PEER_CLOSED: PollFlags = PollFlags::HUP;
+
 pub(super) enum Socket {
     /// Non-blocking.
     Unregistered(net::TcpStream),
@@ -45,8 +51,8 @@ impl Socket {
         let Some(socket) = self.fd() else {
             return true;
         };
-        let mut polled = [PollFd::new(&socket, PollFlags::RDHUP)];
-        poll(&mut polled, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
+        let mut polled = [PollFd::new(&socket, PEER_CLOSED)];
+        poll(&mut polled, Some(&Timespec::default())).is_ok() && !polled[0].revents().is_empty()
     }
 
     pub(super) fn has_unread_bytes(&self) -> bool {
