@@ -91,6 +91,7 @@ REPLIES = {
         *((Reply(200, {"result": result}), BAD_CREDENTIAL) for result in ("deny", "ignore", "ALLOW", True)),
         (Reply(200, {"ok": True}), BAD_CREDENTIAL),
         (Reply(201, {"result": "allow"}), BAD_CREDENTIAL),
+        (Reply(200, b"deny", "text/plain"), BAD_CREDENTIAL),
         (Reply(200), UNAVAILABLE),
         (Reply(200, b"<html>", "text/html"), UNAVAILABLE),
     ],

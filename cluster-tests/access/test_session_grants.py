@@ -96,6 +96,13 @@ def test_the_last_login_is_shown_and_exported_but_applies_to_no_other_session(se
             cli(cluster, "import", tmp_path / name)
         broker.cli("user", "update", "ann", "--description", "edited")
         assert may_publish()
+        broker.cli("user", "delete", "ann")
+        cli(cluster, "import", tmp_path / "after")
+        assert shown() == ([], {}), "an import does not make the grant permanent"
+        log_in_and_leave()
+        broker.cli("issuer", "delete", "backend")
+        assert shown() == ([], {}) and not may_publish()
+        set_issuer(broker, service, "--cache", "0s")
 
         service.reply = allow()
         assert broker.client(login(broker, "ann"), "plain", clean=False).subscribe("own/north/x") == [0x80]
@@ -109,7 +116,9 @@ def test_the_last_login_is_shown_and_exported_but_applies_to_no_other_session(se
         broker.client(login(broker, "ann"), "other")
         assert shown() == (["mine"], {"site": "north"}), "an export must not lose the user's own rules"
 
-        broker.cli("user", "delete", "ann")
+        # A snapshot is refused if it has the grant of a deleted user.
+        cli(cluster, "broker", "delete", broker.id)
+        until("the broker is gone", lambda: cluster.run("broker", "get", broker.id)[0], 10, 0.1)
         cluster.local("backup", "create", tmp_path / "backup")
         subprocess.run([cluster.program, "backup", "verify", tmp_path / "backup"], check=True, timeout=60)
 

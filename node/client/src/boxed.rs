@@ -1,5 +1,6 @@
-//! The commands as boxed futures. An `async fn` is compiled in the crate that polls it, and `mainstay` is not optimized, which
-//! would make these several times as large.
+//! The commands as boxed futures, so that this crate compiles them.
+//!
+//! An `async fn` is compiled in the crate that polls it. In the unoptimized `mainstay`, its code would be several times as large.
 
 use std::pin::Pin;
 

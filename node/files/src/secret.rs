@@ -86,11 +86,11 @@ pub fn lookalike(text: &str) -> Option<Lookalike> {
     let bare = lowercase.trim_start_matches(['$', '#', '{', '(', ' ']);
     let sigils = &lowercase[..lowercase.len() - bare.len()];
     let mut expansions = lowercase.split("${").skip(1);
-    if between("${", "}").is_some_and(is_variable)
+    if between("${", "}").is_some_and(|name| name.split(':').next().is_some_and(is_variable))
         || sigils.contains(['$', '{']) && names_secret(bare, &['.'])
         || expansions
             .clone()
-            .any(|rest| names_secret(rest, &['.', ':', '/']))
+            .any(|rest| names_secret(rest, &['.', ':', '/', '[', ' ']))
     {
         return Some(Lookalike::Certain);
     }
@@ -196,6 +196,8 @@ mod tests {
         let certain = [
             "${secrets.hook}",
             "${HOOK_PASSWORD}",
+            "${PASSWORD:-x}",
+            "${secret[hook]}",
             "${ secret.hook }",
             "$secret.hook",
             "{{secret.hook}}",
@@ -205,7 +207,7 @@ mod tests {
             "key=${secret:hook}",
         ];
         let possible = [
-            "${PASSWORD:-x}",
+            "${Winter 2026!}",
             "Bearer ${TOKEN}",
             "$(HOOK)",
             "$ECRET_PASS",

@@ -49,7 +49,9 @@ fn with_origin(
     };
     let mut permissions = state.permissions(&key);
     match (&mut permissions, state.last_grant(&user.resource_id())) {
-        (Some(own), Some(grant)) if !state.has_session(&key) => {
+        (Some(own), Some(grant))
+            if !state.has_session(&key) && !state.catalog().is_disabled(user) =>
+        {
             own.set_grant(Some(grant));
             (permissions, Some("as of the user's last login".to_owned()))
         }

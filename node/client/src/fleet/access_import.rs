@@ -42,8 +42,6 @@ pub(super) struct AccessPlan {
 #[derive(Debug, Default)]
 struct Present {
     entries: BTreeMap<AccessKey, AccessEntry>,
-    /// The users of `entries` without what their last logins granted. A file may have either form.
-    own_settings: BTreeMap<AccessKey, AccessEntry>,
     revoked: BTreeMap<AccessKey, BTreeSet<String>>,
     /// The default route is that of a demo user, and may be replaced.
     default_is_demo: bool,
@@ -156,21 +154,14 @@ impl Present {
         for (entry, _) in entries {
             *spaces.entry(&entry.space_id).or_default() |= entry.kind() == ItemKind::DeviceLogin;
         }
-        let mut own_settings = BTreeMap::new();
         for (space, has_device_logins) in spaces {
-            let entries = reader.space(space).await?;
-            if entries.iter().any(|entry| entry.kind() == ItemKind::Issuer) {
-                let users = reader.own_settings_of_users(space).await?;
-                own_settings.extend(users.into_iter().map(|user| (user.key(), user)));
-            }
-            found.extend(entries);
+            found.extend(reader.space(space).await?);
             if has_device_logins {
                 found.extend(reader.device_logins(space).await?);
             }
         }
         let mut present = Self {
             default_is_demo: api.list_routes().await?.default_is_demo,
-            own_settings,
             ..Self::default()
         };
         for entry in found {
@@ -192,15 +183,9 @@ impl Present {
         let Some(present) = self.entries.get(&entry.key()) else {
             return Comparison::Write;
         };
-        let own = self.own_settings.get(&entry.key()).map(|own| &own.item);
         match (&mut entry.item, &present.item) {
             (AccessItem::User(user), AccessItem::User(present)) => {
-                match (OnConflict::Refuse.compare(user, present), own) {
-                    (Comparison::Conflict, Some(AccessItem::User(own))) => {
-                        OnConflict::Refuse.compare(user, own)
-                    }
-                    (comparison, _) => comparison,
-                }
+                OnConflict::Refuse.compare(user, present)
             }
             (AccessItem::Issuer(issuer), AccessItem::Issuer(present))
                 if restricted(issuer) == **present =>

@@ -18,6 +18,7 @@ const SERIALS_PER_ENTRY: usize = 1_000;
 pub(super) struct AccessReader<'a> {
     api: &'a ApiClient,
     may_read_hashes: bool,
+    with_last_login: bool,
 }
 
 impl<'a> AccessReader<'a> {
@@ -25,6 +26,15 @@ impl<'a> AccessReader<'a> {
         Self {
             api,
             may_read_hashes: true,
+            with_last_login: false,
+        }
+    }
+
+    /// Users also have what their last logins granted.
+    pub(super) fn for_export(api: &'a ApiClient) -> Self {
+        Self {
+            with_last_login: true,
+            ..Self::new(api)
         }
     }
 
@@ -52,7 +62,7 @@ impl<'a> AccessReader<'a> {
     /// may not read has no value.
     pub(super) async fn space(&mut self, id: &str) -> Result<Vec<AccessEntry>, Error> {
         // Roles last, so that those of a user that is added meanwhile are included.
-        let users = or_empty(self.users(id, true).await)?;
+        let users = or_empty(self.users(id).await)?;
         let issuers = or_empty(self.api.issuers(id).await)?;
         let roles = or_empty(self.api.roles(id).await)?;
         let roles = roles.into_iter().filter(|role| !role.built_in);
@@ -79,20 +89,11 @@ impl<'a> AccessReader<'a> {
         Ok(entries(id, items))
     }
 
-    /// The users of [`Self::space`] without what their last logins granted.
-    pub(super) async fn own_settings_of_users(
-        &mut self,
-        id: &str,
-    ) -> Result<Vec<AccessEntry>, Error> {
-        let users = or_empty(self.users(id, false).await)?.into_iter();
-        Ok(entries(id, users.map(user_spec).map(AccessItem::User)))
-    }
-
-    async fn users(&mut self, space_id: &str, with_last_login: bool) -> Result<Vec<User>, Error> {
+    async fn users(&mut self, space_id: &str) -> Result<Vec<User>, Error> {
         let request = |with_password_hashes| ListUsersRequest {
             space_id: space_id.to_owned(),
             with_password_hashes,
-            with_last_login,
+            with_last_login: self.with_last_login,
             ..Default::default()
         };
         if self.may_read_hashes {

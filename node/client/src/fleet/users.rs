@@ -74,6 +74,7 @@ pub(crate) fn user_spec(user: User) -> UserSpec {
         attributes: user.attributes,
         disabled: user.disabled,
         passwords: passwords.collect(),
+        from_last_login: user.from_last_login,
     }
 }
 

@@ -15,6 +15,7 @@ use crate::config::{
 ///
 /// # Errors
 /// Names the file, variable, flag or key that is wrong, and what was expected.
+// Inlined for the same reason as `parse`.
 #[inline]
 pub fn load(
     path: &Path,

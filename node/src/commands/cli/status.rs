@@ -121,7 +121,7 @@ fn cluster_text(status: &ClusterStatus, statistics: &ClusterStatistics) -> Strin
     );
     for line in &status.under_way {
         // A missing voter is a state, which does not end by itself.
-        let label = if line.contains("quorum") {
+        let label = if line.contains("a quorum needs") || line.ends_with("has no quorum") {
             "warning"
         } else {
             "in progress"

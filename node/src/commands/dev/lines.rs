@@ -157,7 +157,11 @@ pub(super) fn examples(manifest: &Manifest, programs: &Programs) -> String {
         nodes,
         ..
     } = manifest;
-    let (first, last) = (&nodes[0], &nodes[nodes.len() - 1]);
+    // The first node leads a new cluster, so the printed failover kills it.
+    let (first, last) = (
+        &nodes[usize::from(nodes.len() >= 3)],
+        &nodes[nodes.len() - 1],
+    );
     let ca_file = quoted(Path::new(ca_file));
     format!(
         "Subscribe to a device's events as its registry (node {last_name}, TLS):

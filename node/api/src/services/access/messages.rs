@@ -5,7 +5,8 @@ use std::sync::Arc;
 use mainstay_core::{
     ids::{ResourceId, SpaceId},
     state::catalog::{
-        Catalog, Identity, LoginRoute, Resource, RouteKey, Rule, RuleAction, UserLimits, UserRole,
+        Catalog, Identity, LoginGrant, LoginRoute, Resource, RouteKey, Rule, RuleAction,
+        UserLimits, UserRole,
     },
 };
 use mainstay_proto::mainstay::v1::{
@@ -36,7 +37,23 @@ pub(super) fn user(catalog: &Catalog, resource: &Resource, identity: &Identity) 
         passwords: passwords.collect(),
         limits: limits(catalog.limits_of_roles(&space, &settings.roles)),
         issuer_id: issuer_id(identity),
+        from_last_login: None,
     }
+}
+
+pub(super) fn add_last_login(user: &mut proto::User, grant: &LoginGrant) {
+    if *grant == LoginGrant::default() {
+        return;
+    }
+    if !grant.rules.is_empty() {
+        user.rules = grant.rules.iter().map(rule).collect();
+    }
+    let attributes = to_proto::labels(&grant.attributes);
+    user.from_last_login = Some(proto::FromLastLogin {
+        rules: !grant.rules.is_empty(),
+        attributes: attributes.keys().cloned().collect(),
+    });
+    user.attributes.extend(attributes);
 }
 
 pub(super) fn device_login(device: ResourceId, identity: &Identity) -> proto::DeviceLogin {

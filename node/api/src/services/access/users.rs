@@ -105,12 +105,12 @@ fn page(
     let (catalog, parent) = (state.catalog(), ResourceParent::User(space));
     let message = |user: &Arc<Resource>| {
         let identity = catalog.identity(&user.id)?;
-        let grant = request
-            .with_last_login
-            .then(|| state.last_grant(&user.id))
-            .flatten();
-        let shown = grant.map(|grant| grant.shown_on(identity));
-        let mut message = messages::user(catalog, user, shown.as_ref().unwrap_or(identity));
+        let mut message = messages::user(catalog, user, identity);
+        if request.with_last_login
+            && let Some(grant) = state.last_grant(&user.id)
+        {
+            messages::add_last_login(&mut message, &grant.shown_on(identity));
+        }
         if request.with_password_hashes {
             for (shown, stored) in message.passwords.iter_mut().zip(&user.passwords) {
                 shown.hash = stored.phc.to_string();

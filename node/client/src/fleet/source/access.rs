@@ -189,7 +189,7 @@ impl AccessEntry {
         };
         let item = match kind.as_str() {
             "role" => AccessItem::Role(message(json)?),
-            "user" => AccessItem::User(message(json)?),
+            "user" => AccessItem::User(without_last_login(message(json)?)),
             "device_login" | "deviceLogin" => AccessItem::DeviceLogin(message(json)?),
             "issuer" => AccessItem::Issuer(Box::new(message(json)?)),
             "revoked" => AccessItem::Revoked(message(json)?),
@@ -198,6 +198,17 @@ impl AccessEntry {
         };
         Ok(Self { space_id, item })
     }
+}
+
+/// As the user's own, the rules of one login would outlast what the issuer grants.
+fn without_last_login(mut user: UserSpec) -> UserSpec {
+    let granted = user.from_last_login.take().unwrap_or_default();
+    if granted.rules {
+        user.rules.clear();
+    }
+    user.attributes
+        .retain(|name, _| !granted.attributes.contains(name));
+    user
 }
 
 fn message<T: Name + Default>(json: &RawValue) -> Result<T, String> {

@@ -48,22 +48,18 @@ impl SessionGrant {
         self.rules.is_some() || self.replaces_attributes
     }
 
-    /// The user as operators see it after this login. Its own rules and attributes are never hidden, or an export would lose them.
+    /// The part that operators see among the user's settings. It hides none of the user's own, which an export would then lose.
     #[doc(hidden)]
-    pub fn shown_on(&self, user: &Identity) -> Identity {
-        let mut shown = user.clone();
-        let settings = &mut shown.settings;
-        // The API's rules have no conditions, and without those the list would allow more.
-        if self.rules.is_some()
-            && (settings.rules.is_empty() || user.granted.has_rules)
-            && !self.has_conditions()
-        {
-            settings.rules = self.rules().to_vec();
+    pub fn shown_on(&self, user: &Identity) -> LoginGrant {
+        let (own, mut shown) = (&user.settings, LoginGrant::default());
+        // The API's rules have no conditions, and without those the list would be wrong.
+        if (own.rules.is_empty() || user.granted.has_rules) && !self.has_conditions() {
+            shown.rules = self.rules().to_vec();
         }
-        let own = std::mem::replace(&mut settings.attributes, self.attributes.clone());
-        if !user.granted.has_attributes {
-            settings.attributes.extend(own);
-        }
+        shown.attributes.clone_from(&self.attributes);
+        shown
+            .attributes
+            .retain(|name, _| user.granted.has_attributes || !own.attributes.contains_key(name));
         shown
     }
 

@@ -24,10 +24,17 @@ impl Replica {
         self.session_grants.get(key)
     }
 
-    /// What a login service or token granted at the user's last login.
+    /// What a login service or token granted at the user's last login. `None` once no issuer can grant it again.
     #[doc(hidden)]
-    pub fn last_grant(&self, user: &ResourceId) -> Option<&Arc<SessionGrant>> {
-        self.last_grants.get(user)
+    pub fn last_grant(&self, id: &ResourceId) -> Option<&Arc<SessionGrant>> {
+        let grant = self.last_grants.get(id)?;
+        let (user, passwords) = self.catalog.login(id)?;
+        // A login service is never asked about a user that has a password.
+        let can_grant = self.catalog.issuers(&user.space).any(|issuer| {
+            issuer.options.acl_claim.is_some()
+                || issuer.settings.service().is_some() && passwords.is_empty()
+        });
+        can_grant.then_some(grant)
     }
 
     /// The first session of a user that has a grant.
@@ -74,7 +81,7 @@ impl Replica {
         let grant = grant
             .filter(|grant| grant.replaces_settings() && self.level >= FeatureLevel::RELEASE_0_6);
         match grant {
-            _ if self.last_grant(&id) == grant => None,
+            _ if self.last_grants.get(&id) == grant => None,
             Some(grant) => self.last_grants.insert(id, Arc::clone(grant)),
             None => self.last_grants.remove(&id),
         };

@@ -671,9 +671,9 @@ fn hand_over(
     if keep_alive.is_zero() && accepted.login.options.is_mqtt5() {
         keep_alive = listener.context.gate.bounds.max_keep_alive;
     }
-    let parts = pipe.into_parts(accepted.used).and_then(|parts| {
-        sockets::set_client_timeouts(&parts.stream, keep_alive)?;
-        Ok(parts)
+    let parts = pipe.into_parts(accepted.used).inspect(|parts| {
+        // macOS refuses options once the peer has reset the socket. What was read behind the CONNECT still counts.
+        let _ = sockets::set_client_timeouts(&parts.stream, keep_alive);
     });
     let parts = match parts {
         Ok(parts) => parts,

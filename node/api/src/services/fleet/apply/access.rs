@@ -336,6 +336,7 @@ impl Planner<'_> {
             attributes: user.attributes.clone(),
             disabled: user.disabled.unwrap_or(is_disabled),
             passwords: Vec::from_iter(password.map(|value| NewPassword { value: Some(value) })),
+            from_last_login: None,
         };
         let checked = NewUser::check(self.before.level(), &spec)?;
         access::check_no_prefix(space, &user.name)?;

@@ -54,8 +54,11 @@ pub(super) fn answer(
     }
     let object = || {
         let object = serde_json::from_slice::<Map<String, Value>>(response.body());
-        object.map_err(|_| {
-            failed(", and the body is not a JSON object; check --http-reply, which is status for a service of EMQX 4")
+        let why = ", and the body is not a JSON object; check --http-reply, which is status for a service of EMQX 4";
+        // As a failure, a plain `deny` would admit the client from the cache.
+        object.map_err(|_| match objection(response) {
+            Some(_) => ServiceRefusal::refused(format_args!("{responded}{why}")),
+            None => failed(why),
         })
     };
     let mut acceptance = Acceptance::default();
