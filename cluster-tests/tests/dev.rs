@@ -141,8 +141,8 @@ fn the_printed_lines_work_as_they_stand() {
         );
         run(&cluster, shell(kill), "kill.out").await;
         until("another node leads", SOON, || async {
-            let name = cluster.status().await?.leader;
-            (!name.is_empty() && name != format!("n{leader}")).then_some(())
+            let name = cluster.status().await?.leader?;
+            (name != format!("n{leader}")).then_some(())
         })
         .await;
         paste_pair(&cluster, &printed, "failover").await;

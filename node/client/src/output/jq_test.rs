@@ -115,7 +115,7 @@ fn an_error_says_what_was_expected_and_what_there_is() {
         (".[1e10] = 1", "the index 10000000000 is too large"),
         ("[1] | .[1e7] |= 1", "the index 10000000 is too large"),
         ("{(1): 2}", "the key 1"),
-        (r#"ltrimstr("x")"#, "cannot use null as string"),
+        (r#"startswith("x")"#, "cannot use null as string"),
         (r#""1 013" | tonumber"#, "cannot be parsed as a number"),
         ("{} | @csv", "{} cannot be a row of CSV"),
         ("[[]] | @tsv", "[] cannot be in a row of TSV"),
