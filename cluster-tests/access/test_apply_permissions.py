@@ -127,7 +127,7 @@ ISSUER = '[[broker.issuer]]\nname = "i"\nhttp.url = "http://127.0.0.1:1/?user=${
     ('[[stream_connection]]\ndatabase = "/d"\nkafka.bootstrap_servers = ["127.0.0.1:1"]\nkafka.sasl_mechanism = "PLAIN"\n'
      'kafka.username = "u"\nkafka.password = "${HIDDEN}"',
      "kafka.password: it looks like"),
-    ('[[broker.user]]\nname = "u"\npassword = "{{secret.hidden}}"', "password: it looks like"),
+    ('[[broker.user]]\nname = "u"\npassword = "{{secret.hidden}}"', "password: expected ${secret.NAME}"),
     (ISSUER + 'http.reply = "status"', "STATUS, JSON"),
     (WEBHOOK + 'delivery.full_backlog = "hold"', "DROP_OLDEST, HOLD_PUBLISHERS"),
 ])

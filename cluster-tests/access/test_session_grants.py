@@ -8,9 +8,10 @@ from login_service import BAD_CREDENTIAL, Reply, allow
 from test_http_logins import acl, code, login, set_issuer
 
 from support.client5 import Code
-from support.cluster import Cluster
+from support.cluster import Cluster, binary
 from support.packets import PUBACK
 from support.polling import until
+from support.released import released_binary
 from support.spaces import Space, cli
 
 
@@ -121,6 +122,25 @@ def test_the_last_login_is_shown_and_exported_but_applies_to_no_other_session(se
         until("the broker is gone", lambda: cluster.run("broker", "get", broker.id)[0], 10, 0.1)
         cluster.local("backup", "create", tmp_path / "backup")
         subprocess.run([cluster.program, "backup", "verify", tmp_path / "backup"], check=True, timeout=60)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("filters", [[], ["new/#"]])
+def test_the_last_login_replaces_the_grant_that_0_4_stored(service, tmp_path, filters):
+    with Cluster(1, default_timing=True, program=released_binary("0.4.0")) as cluster, Space(cluster) as broker:
+        set_issuer(broker, service, "--cache", "0s")
+        service.reply = allow(acl=[acl("allow", "all", "old/#")], client_attrs={"site": "old"})
+        assert code(broker, "ann") == 0
+        cluster.program = binary()
+        cluster.restart(0, signal.SIGTERM)
+        until("the upgrade is finalized", lambda: cluster.status()["feature_level"] >= 10, 30, 0.1)
+        service.reply = allow(acl=[acl("allow", "all", one) for one in filters])
+        assert code(broker, "ann") == 0
+        user = broker.cli("user", "get", "ann")
+        assert [rule["filter"] for rule in user.get("rules", [])] == filters and "attributes" not in user
+        cli(cluster, "export", tmp_path / "export", "--folder-id", cluster.folder_id)
+        assert '"old' not in (tmp_path / "export/access.json").read_text()
+        cli(cluster, "import", tmp_path / "export")
 
 
 def test_qos_and_retain_of_a_rule_are_enforced(broker, service):

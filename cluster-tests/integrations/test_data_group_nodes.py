@@ -149,7 +149,8 @@ def test_every_log_spans_the_zones_and_surplus_nodes_are_evacuated(tmp_path: Pat
         publish_by_all_keys(broker)
         assert_delivered(broker, 2 * KEYS)
         for log in ("the metadata log", "data group 1", "data group 2"):
-            wait_for_warning(cluster, f"would stop {log}, which has 2 of its 3 voters there")
+            note = f"would stop {log}, which has 2 of its 3 voters there"
+            until(f"a note has {note!r}", lambda note=note: note in str(cluster.status()["notes"]), WAIT, 0.2)
 
 
 def test_an_unfinished_evacuation_says_so_and_ends_at_a_cancel(tmp_path: Path) -> None:

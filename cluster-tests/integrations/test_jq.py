@@ -109,7 +109,7 @@ def test_generated_programs(jq, broker):
     (r'"21.5, 40\r\n" | split(",") | map(tonumber)', "[21.5,40]"),
     (r'[("", " ", "1 2" | try tonumber catch "refused"), ("true\n" | toboolean)]', '["refused","refused","refused",true]'),
     ('[null, 5, "ab"] | map(ltrimstr("a") | rtrimstr("a") | trimstr(1))', '[null,5,"b"]'),
-    ('[{k: "a", v: 1}, {K: "b", value: false}, {key: 7, v: 2}] | from_entries', '{"a":1,"b":false,"7":2}'),
+    ('[{k: "a", name: "n", v: 1}, {K: "b", value: false}, {key: 7, v: 2}] | from_entries', '{"a":1,"b":false,"7":2}'),
     ('["a"] | with_entries(.)', '{"0":"a"}'),
     ('[1, null, [2]] | join(",")', '"1,,[2]"'),
     ("5 | [reduce . as $v (1, 2; . + $v)]", "[6,7]"),

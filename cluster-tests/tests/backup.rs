@@ -491,8 +491,12 @@ fn the_documented_pipelines_fail_and_keep_the_last_backup_while_the_node_is_down
         };
         let encrypt = find("age -r").with("RECIPIENT", recipient.trim());
         let decrypt = find("age -d");
-        let from_pod =
-            find("kubectl exec").with("kubectl exec mainstay-0 -- /mainstay", "mainstay");
+        let from_pod = ManualCommands::find(
+            "operate/kubernetes-operations.md",
+            "Save a backup to your machine",
+            "kubectl exec",
+        )
+        .with("kubectl exec mainstay-0 -- /mainstay", "mainstay");
         let run =
             |commands: &ManualCommands| commands.run(&mainstay(), &node.data(), &node.file(""));
         done(&run(&encrypt));

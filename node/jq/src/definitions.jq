@@ -52,7 +52,8 @@ def leaf_paths: paths(scalars);
 # Objects
 # Beyond jq 1.8, it reads `k`, `K` and `v`, and writes a key of another type as JSON.
 def from_entries:
-  def key: (.key // .Key // .name // .Name | strings) // ([.key, .k, .name, .Name, .Key, .K | values][0] | tostring);
+  def key_as_in_jq: select(has("v") | not) | .key // .Key // .name // .Name | strings;
+  def key: key_as_in_jq // ([.key, .k, .name, .Name, .Key, .K | values][0] | tostring);
   def value: if has("value") then .value elif has("Value") then .Value else .v end;
   reduce .[] as $entry ({}; . + ($entry | {(key): value}));
 def with_entries(f): to_entries | map(f) | from_entries;

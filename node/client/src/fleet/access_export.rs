@@ -30,7 +30,7 @@ pub(super) async fn write(
     path: &Path,
     exported: &Exported,
 ) -> Result<BTreeMap<ItemKind, u64>, Error> {
-    let mut reader = AccessReader::for_export(api);
+    let mut reader = AccessReader::new(api);
     let mut counts = BTreeMap::new();
     let routes = match reader.routes().await {
         // A server without `AccessService`, or a cluster below its feature level, has no users.

@@ -164,7 +164,8 @@ impl Present {
             default_is_demo: api.list_routes().await?.default_is_demo,
             ..Self::default()
         };
-        for entry in found {
+        for mut entry in found {
+            entry.remove_last_login();
             let key = entry.key();
             if let AccessItem::Revoked(revoked) = entry.item {
                 present
@@ -180,6 +181,7 @@ impl Present {
     }
 
     fn compare(&self, entry: &mut AccessEntry) -> Comparison {
+        entry.remove_last_login();
         let Some(present) = self.entries.get(&entry.key()) else {
             return Comparison::Write;
         };

@@ -18,7 +18,6 @@ const SERIALS_PER_ENTRY: usize = 1_000;
 pub(super) struct AccessReader<'a> {
     api: &'a ApiClient,
     may_read_hashes: bool,
-    with_last_login: bool,
 }
 
 impl<'a> AccessReader<'a> {
@@ -26,15 +25,6 @@ impl<'a> AccessReader<'a> {
         Self {
             api,
             may_read_hashes: true,
-            with_last_login: false,
-        }
-    }
-
-    /// Users also have what their last logins granted.
-    pub(super) fn for_export(api: &'a ApiClient) -> Self {
-        Self {
-            with_last_login: true,
-            ..Self::new(api)
         }
     }
 
@@ -93,7 +83,7 @@ impl<'a> AccessReader<'a> {
         let request = |with_password_hashes| ListUsersRequest {
             space_id: space_id.to_owned(),
             with_password_hashes,
-            with_last_login: self.with_last_login,
+            with_last_login: true,
             ..Default::default()
         };
         if self.may_read_hashes {

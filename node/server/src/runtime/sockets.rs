@@ -1,7 +1,7 @@
 //! Opens the listening sockets of all listeners by one rule, and sets the options of every accepted socket: when a peer that is
 //! gone without a word is noticed.
 //!
-//! `node/docs/operate/process.md` and `node/docs/use/mqtt.md` state the times that follow from these options.
+//! `node/docs/operate/process.md` and `node/docs/reference/protocol-details.md` state the times that follow from these options.
 
 use std::{
     io,
@@ -207,7 +207,7 @@ mod tests {
     fn the_documentation_has_the_times_that_follow() {
         let idle = (KEEPALIVE_IDLE + KEEPALIVE_INTERVAL).as_secs();
         let sending = USER_TIMEOUT.as_secs();
-        let text = include_str!("../../../docs/use/mqtt.md");
+        let text = include_str!("../../../docs/reference/protocol-details.md");
         assert!(text.contains(&format!("{idle} s after its last packet")));
         assert!(text.contains(&format!("{sending} s after something was sent to it")));
     }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use mainstay_core::{
     ids::{ResourceId, SpaceId},
     state::catalog::{
-        Catalog, Identity, LoginGrant, LoginRoute, Resource, RouteKey, Rule, RuleAction,
-        UserLimits, UserRole,
+        Catalog, GrantedSettings, Identity, LoginRoute, Resource, RouteKey, Rule, RuleAction,
+        SessionGrant, UserLimits, UserRole,
     },
 };
 use mainstay_proto::mainstay::v1::{
@@ -41,19 +41,32 @@ pub(super) fn user(catalog: &Catalog, resource: &Resource, identity: &Identity) 
     }
 }
 
-pub(super) fn add_last_login(user: &mut proto::User, grant: &LoginGrant) {
-    if *grant == LoginGrant::default() {
-        return;
+/// Adds the grant of the user's last login. It replaces one that release 0.4 stored in the user, but hides none of the user's own
+/// settings, which an export would then lose.
+pub(super) fn add_last_login(
+    user: &mut proto::User,
+    stored: GrantedSettings,
+    grant: &SessionGrant,
+) {
+    let mut added = proto::FromLastLogin::default();
+    if stored.has_rules {
+        user.rules.clear();
     }
-    if !grant.rules.is_empty() {
-        user.rules = grant.rules.iter().map(rule).collect();
+    if stored.has_attributes {
+        user.attributes.clear();
     }
-    let attributes = to_proto::labels(&grant.attributes);
-    user.from_last_login = Some(proto::FromLastLogin {
-        rules: !grant.rules.is_empty(),
-        attributes: attributes.keys().cloned().collect(),
-    });
-    user.attributes.extend(attributes);
+    // The API's rules have no conditions, and without those the list would be wrong.
+    if user.rules.is_empty() && !grant.rules().iter().any(Rule::has_condition) {
+        user.rules = grant.rules().iter().map(rule).collect();
+        added.rules = !user.rules.is_empty();
+    }
+    for (name, value) in to_proto::labels(grant.attributes()) {
+        if !user.attributes.contains_key(&name) {
+            added.attributes.push(name.clone());
+            user.attributes.insert(name, value);
+        }
+    }
+    user.from_last_login = Some(added).filter(|added| *added != proto::FromLastLogin::default());
 }
 
 pub(super) fn device_login(device: ResourceId, identity: &Identity) -> proto::DeviceLogin {

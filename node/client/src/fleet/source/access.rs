@@ -77,6 +77,19 @@ impl AccessEntry {
         }
     }
 
+    /// As a user's own settings, those of one login would outlast what the issuer grants.
+    pub(in crate::fleet) fn remove_last_login(&mut self) {
+        if let AccessItem::User(user) = &mut self.item
+            && let Some(granted) = user.from_last_login.take()
+        {
+            if granted.rules {
+                user.rules.clear();
+            }
+            user.attributes
+                .retain(|name, _| !granted.attributes.contains(name));
+        }
+    }
+
     pub(in crate::fleet) fn is_device_issuer(&self) -> bool {
         matches!(&self.item, AccessItem::Issuer(issuer) if issuer.spec.as_ref().is_some_and(|spec| spec.devices))
     }
@@ -189,7 +202,7 @@ impl AccessEntry {
         };
         let item = match kind.as_str() {
             "role" => AccessItem::Role(message(json)?),
-            "user" => AccessItem::User(without_last_login(message(json)?)),
+            "user" => AccessItem::User(message(json)?),
             "device_login" | "deviceLogin" => AccessItem::DeviceLogin(message(json)?),
             "issuer" => AccessItem::Issuer(Box::new(message(json)?)),
             "revoked" => AccessItem::Revoked(message(json)?),
@@ -198,17 +211,6 @@ impl AccessEntry {
         };
         Ok(Self { space_id, item })
     }
-}
-
-/// As the user's own, the rules of one login would outlast what the issuer grants.
-fn without_last_login(mut user: UserSpec) -> UserSpec {
-    let granted = user.from_last_login.take().unwrap_or_default();
-    if granted.rules {
-        user.rules.clear();
-    }
-    user.attributes
-        .retain(|name, _| !granted.attributes.contains(name));
-    user
 }
 
 fn message<T: Name + Default>(json: &RawValue) -> Result<T, String> {

@@ -48,19 +48,9 @@ impl SessionGrant {
         self.rules.is_some() || self.replaces_attributes
     }
 
-    /// The part that operators see among the user's settings. It hides none of the user's own, which an export would then lose.
     #[doc(hidden)]
-    pub fn shown_on(&self, user: &Identity) -> LoginGrant {
-        let (own, mut shown) = (&user.settings, LoginGrant::default());
-        // The API's rules have no conditions, and without those the list would be wrong.
-        if (own.rules.is_empty() || user.granted.has_rules) && !self.has_conditions() {
-            shown.rules = self.rules().to_vec();
-        }
-        shown.attributes.clone_from(&self.attributes);
-        shown
-            .attributes
-            .retain(|name, _| user.granted.has_attributes || !own.attributes.contains_key(name));
-        shown
+    pub fn attributes(&self) -> &BTreeMap<Arc<str>, Arc<str>> {
+        &self.attributes
     }
 
     /// Whether a rule depends on the QoS or the retain flag.

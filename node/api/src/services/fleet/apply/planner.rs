@@ -214,7 +214,9 @@ impl Planner<'_> {
         let stored = present.map_or(&[][..], |present| &present.passwords);
         match self.context.hasher().find(text.as_bytes(), stored).await? {
             Some(_) => Ok(None),
-            None => secret_lookalikes::check_secret("password", text),
+            None => secret_lookalikes::check_secret("password", text).map_err(|_| {
+                Status::invalid_argument("password: expected ${secret.NAME}; if this is the password itself, give its password_hash")
+            }),
         }
     }
 
