@@ -14,6 +14,8 @@ const MQTTS_PORT: u16 = 8883;
 ///
 /// # Errors
 /// As [`parse`].
+// Inlined for the same reason as `parse`.
+#[inline]
 pub fn without_file(
     environment: &BTreeMap<String, String>,
     flags: &[String],
