@@ -162,7 +162,7 @@ def test_the_password_that_an_object_has_is_never_refused(cluster):
 
 @pytest.mark.long
 def test_a_file_of_0_4_with_such_secrets_is_still_applied():
-    secret = "${secrets.real}"
+    secret = "$secret.garden9"
     text = f'[[broker]]\nname = "b"\npassword = "{secret}"\n[[broker.user]]\nname = "u"\npassword = "{secret}"\n'
     text += f'{WEBHOOK}target.webhook.bearer_token = "{secret}"\n{ISSUER}http.bearer_token = "{secret}"\n'
     with Cluster(1, default_timing=True, program=released_binary("0.4.0")) as cluster:
