@@ -125,21 +125,20 @@ def test_the_last_login_is_shown_and_exported_but_applies_to_no_other_session(se
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("filters", [[], ["new/#"]])
-def test_the_last_login_replaces_the_grant_that_0_4_stored(service, tmp_path, filters):
+def test_the_last_login_hides_nothing_that_0_4_stored(service, tmp_path):
     with Cluster(1, default_timing=True, program=released_binary("0.4.0")) as cluster, Space(cluster) as broker:
         set_issuer(broker, service, "--cache", "0s")
         service.reply = allow(acl=[acl("allow", "all", "old/#")], client_attrs={"site": "old"})
         assert code(broker, "ann") == 0
+        broker.cli("user", "update", "ann", "--rule", "deny all admin/#", "--rule", "allow all old/#")
+        cli(cluster, "export", tmp_path / "export", "--folder-id", cluster.folder_id)
         cluster.program = binary()
         cluster.restart(0, signal.SIGTERM)
         until("the upgrade is finalized", lambda: cluster.status()["feature_level"] >= 10, 30, 0.1)
-        service.reply = allow(acl=[acl("allow", "all", one) for one in filters])
+        service.reply = allow(acl=[acl("allow", "all", "new/#")])
         assert code(broker, "ann") == 0
         user = broker.cli("user", "get", "ann")
-        assert [rule["filter"] for rule in user.get("rules", [])] == filters and "attributes" not in user
-        cli(cluster, "export", tmp_path / "export", "--folder-id", cluster.folder_id)
-        assert '"old' not in (tmp_path / "export/access.json").read_text()
+        assert [rule["filter"] for rule in user["rules"]] == ["admin/#", "old/#"] and user["attributes"] == {"site": "old"}
         cli(cluster, "import", tmp_path / "export")
 
 
@@ -172,6 +171,7 @@ def test_a_name_with_topic_characters_logs_in_and_is_no_wildcard(broker, service
 def test_a_service_for_emqx_4_admits_only_what_it_accepts(broker, service):
     set_issuer(broker, service, "--http-reply", "status")
     for body, expected in [(b"", 0), (b"ok", 0), (b"ignore", 4), (b"ignore\n", 4), ({"result": "deny"}, 4),
+                           (b'{"result":"deny","why":"ung\xfcltig"}', 4), (b'{"result":"deny"}\n<!-- 3 ms -->', 4),
                            (b'\xef\xbb\xbf{"Result": "deny"}', 4)]:
         service.reply = Reply(200, body)
         assert code(broker) == expected, body

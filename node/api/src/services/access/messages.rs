@@ -5,8 +5,8 @@ use std::sync::Arc;
 use mainstay_core::{
     ids::{ResourceId, SpaceId},
     state::catalog::{
-        Catalog, GrantedSettings, Identity, LoginRoute, Resource, RouteKey, Rule, RuleAction,
-        SessionGrant, UserLimits, UserRole,
+        Catalog, Identity, LoginRoute, Resource, RouteKey, Rule, RuleAction, SessionGrant,
+        UserLimits, UserRole,
     },
 };
 use mainstay_proto::mainstay::v1::{
@@ -41,20 +41,9 @@ pub(super) fn user(catalog: &Catalog, resource: &Resource, identity: &Identity) 
     }
 }
 
-/// Adds the grant of the user's last login. It replaces one that release 0.4 stored in the user, but hides none of the user's own
-/// settings, which an export would then lose.
-pub(super) fn add_last_login(
-    user: &mut proto::User,
-    stored: GrantedSettings,
-    grant: &SessionGrant,
-) {
+/// Adds the grant of the user's last login. It hides no stored setting, which an export would then lose.
+pub(super) fn add_last_login(user: &mut proto::User, grant: &SessionGrant) {
     let mut added = proto::FromLastLogin::default();
-    if stored.has_rules {
-        user.rules.clear();
-    }
-    if stored.has_attributes {
-        user.attributes.clear();
-    }
     // The API's rules have no conditions, and without those the list would be wrong.
     if user.rules.is_empty() && !grant.rules().iter().any(Rule::has_condition) {
         user.rules = grant.rules().iter().map(rule).collect();

@@ -109,7 +109,7 @@ fn page(
         if request.with_last_login
             && let Some(grant) = state.last_grant(&user.id)
         {
-            messages::add_last_login(&mut message, identity.granted, grant);
+            messages::add_last_login(&mut message, grant);
         }
         if request.with_password_hashes {
             for (shown, stored) in message.passwords.iter_mut().zip(&user.passwords) {

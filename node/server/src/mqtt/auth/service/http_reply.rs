@@ -110,22 +110,35 @@ pub(super) fn is_rejection(status: StatusCode) -> bool {
     status.is_client_error() && !is_overload
 }
 
-/// Whether the body is JSON, or a form with a result.
+/// Whether the body is a JSON object, other JSON, or a form with a result.
 fn is_of_service(response: &Response<Vec<u8>>) -> bool {
-    let body = response.body();
-    let json = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
-    serde_json::from_slice::<Value>(json).is_ok()
+    let text = lenient_text(response);
+    leading_object(&text).is_some()
+        || serde_json::from_str::<Value>(&text).is_ok()
         || form(response).is_some_and(|form| form.contains_key("result"))
+}
+
+/// Without a byte order mark, and with U+FFFD for what is not UTF-8.
+fn lenient_text(response: &Response<Vec<u8>>) -> String {
+    String::from_utf8_lossy(response.body())
+        .trim_start_matches('\u{feff}')
+        .to_owned()
+}
+
+/// Ignores what follows the object, such as the debug output of a framework.
+fn leading_object(text: &str) -> Option<Map<String, Value>> {
+    serde_json::Deserializer::from_str(text)
+        .into_iter()
+        .next()?
+        .ok()
 }
 
 /// How services for EMQX 4 and 5 refuse a login with the status 200.
 fn objection(response: &Response<Vec<u8>>) -> Option<&'static str> {
     // Lenient, since a refusal that is not recognized admits the client.
-    let text = str::from_utf8(response.body())
-        .unwrap_or_default()
-        .trim_start_matches('\u{feff}');
+    let text = lenient_text(response);
     let body = form(response)
-        .or_else(|| serde_json::from_str(text).ok())
+        .or_else(|| leading_object(&text))
         .unwrap_or_default();
     let result = body
         .iter()
