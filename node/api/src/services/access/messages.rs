@@ -49,12 +49,10 @@ pub(super) fn add_last_login(user: &mut proto::User, grant: &SessionGrant) {
         user.rules = grant.rules().iter().map(rule).collect();
         added.rules = !user.rules.is_empty();
     }
-    for (name, value) in to_proto::labels(grant.attributes()) {
-        if !user.attributes.contains_key(&name) {
-            added.attributes.push(name.clone());
-            user.attributes.insert(name, value);
-        }
-    }
+    let mut attributes = to_proto::labels(grant.attributes());
+    attributes.retain(|name, _| !user.attributes.contains_key(name));
+    added.attributes = attributes.keys().cloned().collect();
+    user.attributes.extend(attributes);
     user.from_last_login = Some(added).filter(|added| *added != proto::FromLastLogin::default());
 }
 
