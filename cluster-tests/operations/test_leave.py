@@ -16,6 +16,12 @@ def test_an_evacuation_warns_if_no_failure_is_tolerated_afterwards():
         assert output.count("n2") == 1
 
 
+def test_an_evacuation_that_leaves_three_voters_gives_no_warning():
+    with Cluster(4) as cluster:
+        code, _, error = cluster.run("node", "evacuate", "n3", seconds=2 * READY_SECONDS)
+        assert code == 0 and "warning" not in error, error
+
+
 def test_a_follower_evacuates_two_nodes_and_status_awaits_no_further_voter():
     with Cluster(3) as cluster:
         leader = cluster.leader()

@@ -77,7 +77,7 @@ fn warn_of_few_voters(status: &ClusterStatus) {
     let voters = status
         .members
         .iter()
-        .filter(|member| member.role == "voter");
+        .filter(|member| member.role != "learner");
     if voters.count() < 3 {
         logging::plain_line(
             "warning: fewer than 3 voters are left, so the cluster tolerates no failure; --cancel gives the votes back",
