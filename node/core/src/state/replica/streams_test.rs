@@ -286,6 +286,23 @@ fn after_a_restore_no_offset_is_used_twice_and_the_jump_is_no_gap() {
 }
 
 #[test]
+fn a_restore_soon_after_another_continues_at_its_own_time() {
+    let mut scenario = Scenario::new();
+    let first: u64 = 1_700_000_000_000_000;
+    for micros in [first, first + 1_000_000] {
+        let replica = &mut scenario.log.replica;
+        replica.skip_stream_offsets(WallTime(micros as i64 * 1_000));
+        assert_eq!(replica.streams().former.first_offset, micros);
+        scenario.append(scenario.stream, [0]);
+        assert_eq!(scenario.kept().end, micros + 1);
+    }
+    // A clock that is behind still skips what the former cluster may have used.
+    scenario.log.replica.skip_stream_offsets(WallTime(0));
+    scenario.append(scenario.stream, [0]);
+    assert!(scenario.kept().end > first + (1 << 32));
+}
+
+#[test]
 fn deleting_a_space_with_a_stream_counts_also_after_an_earlier_deletion() {
     let mut scenario = Scenario::new();
     let (space, name) = (space(), Arc::from("history"));

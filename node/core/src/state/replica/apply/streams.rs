@@ -27,13 +27,21 @@ impl Replica {
     #[doc(hidden)]
     pub fn skip_stream_offsets(&mut self, now: WallTime) {
         let micros = now.0.max(0).cast_unsigned() / 1_000;
+        // A margin beyond the time would give two restores of one backup the same offsets, so only a slow clock gets one.
+        let skip = |next: u64| {
+            if micros > next {
+                micros
+            } else {
+                next + (1 << 32)
+            }
+        };
         if self.level >= FeatureLevel::RELEASE_0_6 {
             let former = &mut self.streams.former;
-            former.first_offset = micros.max(former.first_offset + (1 << 32));
+            former.first_offset = skip(former.first_offset);
         }
         for stream in self.streams.clone().iter() {
             self.spools.skip_offsets(stream.spool.partition(), |next| {
-                let unused = next..micros.max(next + (1 << 32));
+                let unused = next..skip(next);
                 self.streams
                     .update(stream.spool, |own| own.unused.push(unused.clone()));
                 unused.end
