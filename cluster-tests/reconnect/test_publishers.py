@@ -78,6 +78,30 @@ def test_the_last_packets_of_publishers_that_close_where_queues_could_hold_them(
         assert sorted(payloads) == sorted([b"1", b"2", b"3"] * len(clients))
 
 
+def test_a_crashed_member_whose_held_messages_advance_gives_up_its_job():
+    labels = {"mainstay-full-queue": "hold", "mainstay-group-ack-timeout": "5s"}
+    with small_cluster(MAINSTAY_LIMITS_SESSION_QUEUE_MESSAGES="1000") as cluster, Space(cluster, labels=labels) as space:
+        sink, source, crashed = (space.client(space.own, clean=False, acknowledge=False) for _ in range(3))
+        sink.subscribe("results")
+        for packet_id in [source.publish("results", wait=False) for _ in range(1_000)]:
+            source.expect_id(PUBACK, packet_id)
+        crashed.subscribe("$share/workers/jobs")
+        source.publish("jobs", "job")
+        assert crashed.receive()
+        # Each message changes the path, so it waits for the one before.
+        crashed.send(*(packets.publish("results", b"x", 1, number, retain=number % 2 == 1) for number in range(1, 100)))
+        other = space.client(space.own)
+        other.subscribe("$share/workers/jobs")
+        crashed.reset()
+        # Space for one result a second keeps the crashed member advancing for longer than this loop.
+        for _ in range(30):
+            sink.read_until(lambda: sink.inbox)
+            sink.send(packets.answer(PUBACK, sink.inbox.pop(0).packet_id))
+            if jobs := other.receive(seconds=1):
+                break
+        assert [job.payload for job in jobs] == [b"job"]
+
+
 def test_the_last_packets_of_a_rate_limited_publisher_that_closes_at_once():
     with small_cluster(MAINSTAY_LIMITS_SPACE_MESSAGES_PER_SECOND="2") as cluster, Space(cluster) as space:
         observer = space.client(space.own)

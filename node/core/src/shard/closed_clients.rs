@@ -40,19 +40,26 @@ impl Shard {
         (self.cluster.is_draining()).then(|| self.schedule.drain_began + SHUTDOWN_WAIT)
     }
 
-    pub(super) fn pause_deadline(&self, connection: &Connection) -> Moment {
-        (self.shutdown_deadline())
+    /// A member of a group keeps its messages from the others, so its progress does not extend its acknowledgement timeout.
+    pub(super) fn pause_deadline(&self, slot: u32, connection: &Connection) -> Moment {
+        [self.shutdown_deadline(), self.member_deadline(slot)]
+            .into_iter()
+            .flatten()
             .filter(|deadline| *deadline > connection.last_input)
-            .unwrap_or(connection.last_input + LONGEST_PAUSE)
+            .fold(connection.last_input + LONGEST_PAUSE, Moment::min)
     }
 
     /// Called by the connection's timer, and when a pause begins.
     pub(super) fn end_long_pause(&mut self, now: Moment, slot: u32) {
+        if !(self.connections.get(slot)).is_some_and(Connection::is_hurried) {
+            return;
+        }
         let is_late = self.shutdown_deadline().is_some_and(|at| at <= now);
+        let is_due = is_late || self.member_deadline(slot).is_some_and(|at| at <= now);
         let connection = self.connections.get_mut(slot);
-        let Some(connection) = connection.filter(|found| {
-            found.is_hurried() && (is_late || found.last_input + LONGEST_PAUSE <= now)
-        }) else {
+        let Some(connection) =
+            connection.filter(|found| is_due || found.last_input + LONGEST_PAUSE <= now)
+        else {
             return;
         };
         connection.last_input = now;

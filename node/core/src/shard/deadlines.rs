@@ -112,7 +112,7 @@ impl Shard {
     fn deadline(&self, slot: u32, connection: &Connection) -> Option<(Moment, CloseReason)> {
         if connection.is_hurried() {
             // Never closes the connection: `end_long_pause` advances `last_input` first.
-            let pause = (self.pause_deadline(connection), CloseReason::IoError);
+            let pause = (self.pause_deadline(slot, connection), CloseReason::IoError);
             let token = self.token_deadline(slot, connection);
             return Some(token.filter(|(at, _)| *at < pause.0).unwrap_or(pause));
         }
