@@ -42,9 +42,12 @@ pub(super) async fn remove_dead_members(
         }
         let mut silent = raft.members();
         silent.retain(|member| {
+            let state = control.state();
+            let running = state.node(member.node).and_then(|node| node.incarnation);
             member.node != raft.node()
                 && !raft.was_heard_lately(member.node)
-                && control.state().departure(member.node).is_none()
+                && running.is_none()
+                && state.departure(member.node).is_none()
         });
         if silent.is_empty() {
             continue;

@@ -78,6 +78,17 @@ fn the_last_member_cannot_leave() {
 }
 
 #[test]
+fn another_node_can_make_a_member_leave_only_while_it_is_down() {
+    let (mut log, one) = Log::start_at_newest_level();
+    let two = log.up(2, 1);
+    log.one(one, remove_member(2, true));
+    assert_eq!(log.replica.departure(NodeId(2)), None);
+    log.one(one, end(2, two));
+    log.one(one, remove_member(2, true));
+    assert_eq!(log.replica.departure(NodeId(2)), Some(Departure::Leaves));
+}
+
+#[test]
 fn more_than_64_nodes_can_come_and_go() {
     let (mut log, one) = started();
     for node in 2..200 {

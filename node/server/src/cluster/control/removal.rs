@@ -33,7 +33,8 @@ impl Handle {
         self.remove(node, false).await
     }
 
-    /// As [`Self::remove_dead`], but the member may join again with its data, like one that has left.
+    /// As [`Self::remove_dead`], but the member may join again with its data, like one that has left. It stays if it is up again
+    /// when the command is applied.
     ///
     /// # Errors
     /// As of [`Self::remove_dead`].

@@ -97,6 +97,12 @@ impl Replica {
         {
             return Outcome::Unchanged;
         }
+        // It has come back since the proposer found it down. It would lose its vote, and never leave.
+        let running = self.node(id).and_then(|node| node.incarnation);
+        let is_back = running.is_some_and(|incarnation| incarnation != step.incarnation);
+        if may_return && self.level >= FeatureLevel::RELEASE_0_6 && is_back {
+            return Outcome::Unchanged;
+        }
         // The leader checks this too, but a new leader does not know what its predecessor has allowed.
         let is_last = || {
             let nodes = self.nodes.iter().map(|(node, _)| node);
