@@ -78,28 +78,36 @@ def test_the_last_packets_of_publishers_that_close_where_queues_could_hold_them(
         assert sorted(payloads) == sorted([b"1", b"2", b"3"] * len(clients))
 
 
-def test_a_crashed_member_whose_held_messages_advance_gives_up_its_job():
+@pytest.mark.parametrize("is_reset", [True, False], ids=["reset", "orderly"])
+def test_a_closed_member_whose_results_are_held_gives_up_its_job_and_has_no_will(is_reset):
     labels = {"mainstay-full-queue": "hold", "mainstay-group-ack-timeout": "5s"}
     with small_cluster(MAINSTAY_LIMITS_SESSION_QUEUE_MESSAGES="1000") as cluster, Space(cluster, labels=labels) as space:
-        sink, source, crashed = (space.client(space.own, clean=False, acknowledge=False) for _ in range(3))
+        sink, source = space.client(space.own, clean=False, acknowledge=False), space.client(space.own)
         sink.subscribe("results")
+        source.subscribe("wills")
         for packet_id in [source.publish("results", wait=False) for _ in range(1_000)]:
             source.expect_id(PUBACK, packet_id)
-        crashed.subscribe("$share/workers/jobs")
+        closed, other = space.client(space.own, acknowledge=False, will=Will("wills", "lost")), space.client(space.own)
+        closed.subscribe("$share/workers/jobs")
         source.publish("jobs", "job")
-        assert crashed.receive()
-        # Each message changes the path, so it waits for the one before.
-        crashed.send(*(packets.publish("results", b"x", 1, number, retain=number % 2 == 1) for number in range(1, 100)))
-        other = space.client(space.own)
+        [job] = closed.receive()
+        # Each result changes the path, so it waits for the one before.
+        results = [packets.publish("results", b"x", 1, number, retain=number % 2 == 1) for number in range(1, 100)]
+        closed.send(*results, packets.answer(PUBACK, job.packet_id), packets.BYE)
         other.subscribe("$share/workers/jobs")
-        crashed.reset()
-        # Space for one result a second keeps the crashed member advancing for longer than this loop.
+        if is_reset:
+            closed.reset()
+        else:
+            closed.socket.shutdown(socket.SHUT_WR)
+        # Space for one result a second keeps the closed member advancing for longer than this loop.
         for _ in range(30):
             sink.read_until(lambda: sink.inbox)
             sink.send(packets.answer(PUBACK, sink.inbox.pop(0).packet_id))
             if jobs := other.receive(seconds=1):
                 break
         assert [job.payload for job in jobs] == [b"job"]
+        other.publish("wills", "end", retain=True)
+        assert [message.payload for message in source.receive_until("end")] == [b"end"]
 
 
 def test_the_last_packets_of_a_rate_limited_publisher_that_closes_at_once():

@@ -21,6 +21,13 @@ impl Shard {
         let Some(connection) = self.connections.get_mut(slot) else {
             return;
         };
+        // A worker's results may be among the skipped publishes, so its message is delivered again.
+        if connection.is_hurried()
+            && connection.has(Flag::SkipsPublishes)
+            && awaits == AwaitedAck::Puback
+        {
+            return;
+        }
         let is_queued = match &mut connection.persistent {
             None => false,
             Some(persistent) if awaits == AwaitedAck::Puback => persistent.handle_puback(id),

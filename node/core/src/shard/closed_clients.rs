@@ -1,7 +1,7 @@
 //! Limits the pauses of a client that has closed, so that it neither blocks a drain nor keeps a dead connection open.
 //!
-//! At the limit it is read without its remaining publishes. Those are not acknowledged, and a DISCONNECT behind them still
-//! discards its will.
+//! At the limit it is read without its remaining publishes and PUBACKs. Those publishes are not acknowledged, and a DISCONNECT
+//! behind them still discards its will.
 
 use std::time::Duration;
 
@@ -51,17 +51,19 @@ impl Shard {
 
     /// Called by the connection's timer, and when a pause begins.
     pub(super) fn end_long_pause(&mut self, now: Moment, slot: u32) {
-        if !(self.connections.get(slot)).is_some_and(Connection::is_hurried) {
-            return;
-        }
         let is_late = self.shutdown_deadline().is_some_and(|at| at <= now);
-        let is_due = is_late || self.member_deadline(slot).is_some_and(|at| at <= now);
-        let connection = self.connections.get_mut(slot);
-        let Some(connection) =
-            connection.filter(|found| is_due || found.last_input + LONGEST_PAUSE <= now)
-        else {
+        let is_overdue = self.member_deadline(slot).is_some_and(|at| at <= now);
+        let Some(connection) = self.connections.get_mut(slot) else {
             return;
         };
+        // Closing it as a slow consumer would hide its DISCONNECT.
+        if is_overdue && connection.has(Flag::PeerClosed) {
+            connection.set(Flag::Hurried, true);
+        }
+        let is_due = is_late || is_overdue || connection.last_input + LONGEST_PAUSE <= now;
+        if !(connection.is_hurried() && is_due) {
+            return;
+        }
         connection.last_input = now;
         if !connection.pause.may_stall() {
             return;
