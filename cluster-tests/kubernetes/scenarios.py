@@ -457,7 +457,8 @@ def rotation(release: Release) -> None:
         for ordinal, zone in enumerate("abababcc"):
             release.run(f"kubectl label pod mainstay-{ordinal} topology.kubernetes.io/zone={zone}")
         every = "pods -l app.kubernetes.io/name=mainstay"
-        release.run(f"kubectl set image {every} mainstay=localhost/none; kubectl wait {every} --for=condition=Ready=false --timeout=5m")
+        release.run(f"kubectl set image {every} mainstay=localhost/none")
+        release.run(f"kubectl wait {every} --for=condition=Ready=false --timeout=5m")
         release.run(f"kubectl set image {every} mainstay={image}; kubectl wait {every} --for=condition=Ready --timeout=5m")
 
         def are_spread() -> bool:
