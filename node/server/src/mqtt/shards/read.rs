@@ -44,6 +44,7 @@ impl Driver {
             let Some(slot) = self.ready.pop_front() else {
                 return;
             };
+            self.links.show_life();
             let Some(Some(conn)) = self.conns.get_mut(slot as usize) else {
                 continue;
             };

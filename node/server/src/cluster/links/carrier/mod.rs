@@ -26,6 +26,7 @@ use mainstay_core::{
 use mio::{Registry, event::Event};
 use tokio::sync::mpsc;
 
+use crate::runtime::tasks::clock;
 use link_socket::LinkSocket;
 
 pub use shard_interface::{
@@ -40,8 +41,8 @@ const SIGN_PAUSE: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_millis(2);
 /// Reads of one link in a round, each as long as the buffer; what is left comes in the next round.
 const READS: usize = 4;
-/// Writing to this many clients, or closing them, takes about 20 ms of CPU time.
-const STEPS_PER_SIGN: usize = 1_024;
+/// This many socket calls take under a millisecond of CPU time. A shard under a tight CPU limit gets only a few per second.
+const STEPS_PER_CLOCK_READ: usize = 32;
 
 /// The links. A round is: [`Links::read`], the shard's work, [`Links::push`], [`Links::send`].
 #[derive(Debug)]
@@ -58,6 +59,8 @@ pub(crate) struct Links {
     was_read: bool,
     /// See [`Links::show_life`].
     steps: usize,
+    /// The earliest time for another sign of life within a round.
+    next_sign: Moment,
 }
 
 #[derive(Debug)]
@@ -93,6 +96,7 @@ impl Links {
             next_heartbeat: Moment(0),
             was_read: true,
             steps: 0,
+            next_sign: Moment(0),
         }
     }
 
@@ -238,11 +242,11 @@ impl Links {
 
     /// Sends what waits, and signs of life. `may_send` is the lease.
     pub(crate) fn send(&mut self, now: Moment, may_send: impl Fn() -> bool) {
-        self.steps = 0;
         let signs = self.next_heartbeat <= now;
         if signs {
             // From now: a process that was stopped must not count what it did not wait for.
             self.next_heartbeat = now + SIGN_PAUSE;
+            self.next_sign = self.next_heartbeat;
         }
         for carried in &mut self.links {
             // A link that is not read cannot show that its peer is silent.
@@ -269,14 +273,18 @@ impl Links {
     #[inline]
     pub(crate) fn show_life(&mut self) {
         self.steps += 1;
-        if self.steps == STEPS_PER_SIGN {
-            self.send_signs();
+        if self.steps == STEPS_PER_CLOCK_READ {
+            self.steps = 0;
+            self.send_due_signs(clock::now());
         }
     }
 
     #[cold]
-    fn send_signs(&mut self) {
-        self.steps = 0;
+    fn send_due_signs(&mut self, now: Moment) {
+        if now < self.next_sign {
+            return;
+        }
+        self.next_sign = now + SIGN_PAUSE;
         for carried in &mut self.links {
             let wire = carried.wire.as_mut();
             if let Some(Err(error)) = wire.map(|wire| wire.send_sign(&mut carried.link)) {
@@ -355,30 +363,31 @@ impl CarriedLink {
 
 #[cfg(test)]
 mod tests {
-    use std::{io::Read, sync::Arc};
+    use std::{io::Read, net::TcpStream, sync::Arc};
 
     use mainstay_core::ids::{LogPosition, NodeId};
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::cluster::transport::testing::linked;
+    use crate::cluster::transport::{Frames, testing::linked};
 
-    #[tokio::test]
-    async fn the_heartbeat_sends_a_pending_acknowledgement() {
+    const ME: Incarnation = Incarnation(LogPosition(1));
+    const YOU: Incarnation = Incarnation(LogPosition(2));
+
+    /// Links with one peer, and that peer's end of the stream.
+    async fn plugged(poll: &mio::Poll) -> (Links, TcpStream, Frames) {
         let (ours, theirs) = linked().await;
         let (socket, frames) = ours.into_parts().unwrap();
-        let (mut remote, mut received) = theirs.into_parts().unwrap();
-        let [me, you] = [1, 2].map(|position| Incarnation(LogPosition(position)));
+        let (remote, received) = theirs.into_parts().unwrap();
         let peer = Peer {
             node: NodeId(2),
             slot: NodeSlot(1),
-            incarnation: you,
+            incarnation: YOU,
         };
-        let poll = mio::Poll::new().unwrap();
         let mut links = Links::new(ShardId(0), mpsc::channel(1).0);
-        links.set_links(Some((me, Arc::new([peer]))));
+        links.set_links(Some((ME, Arc::new([peer]))));
         let stream = OpenStream {
-            from: me,
+            from: ME,
             to: peer,
             number: ShardId(0),
             socket,
@@ -388,9 +397,43 @@ mod tests {
             ended: oneshot::channel().0,
         };
         links.plug(Moment(0), poll.registry(), stream);
+        (links, remote, received)
+    }
+
+    fn bytes_sent(links: Links, mut remote: TcpStream) -> Vec<u8> {
+        // Closes the socket, which ends the read.
+        drop(links);
+        let mut bytes = Vec::new();
+        remote.set_nonblocking(false).unwrap();
+        remote.read_to_end(&mut bytes).unwrap();
+        bytes
+    }
+
+    #[tokio::test]
+    async fn a_slow_round_of_few_sockets_sends_signs_of_life_at_the_usual_interval() {
+        let poll = mio::Poll::new().unwrap();
+        let (mut links, remote, _) = plugged(&poll).await;
+        (0..100).for_each(|_| links.show_life());
+        assert!(!bytes_sent(links, remote).is_empty());
+
+        let mut lengths = Vec::new();
+        for checks in [&[0][..], &[0, 499], &[0, 499, 500, 999]] {
+            let (mut links, remote, _) = plugged(&poll).await;
+            for &millis in checks {
+                links.send_due_signs(Moment(millis));
+            }
+            lengths.push(bytes_sent(links, remote).len());
+        }
+        assert_eq!(lengths, [1, 1, 2].map(|signs| signs * lengths[0]));
+    }
+
+    #[tokio::test]
+    async fn the_heartbeat_sends_a_pending_acknowledgement() {
+        let poll = mio::Poll::new().unwrap();
+        let (mut links, remote, mut received) = plugged(&poll).await;
         links.send(Moment(0), || true);
 
-        let mut sender = Link::new(you, me);
+        let mut sender = Link::new(YOU, ME);
         sender.push(Batch::default(), &[ConfirmationToken(7)]);
         let frame = sender.poll_frame().unwrap();
         links.links[0].link.handle_frame(frame).unwrap();
@@ -398,12 +441,7 @@ mod tests {
         assert!(links.links[0].link.needs_ack(), "it did not wait");
         links.send(Moment(0) + SIGN_PAUSE, || true);
 
-        // Closes the socket, which ends the read.
-        drop(links);
-        let mut bytes = Vec::new();
-        remote.set_nonblocking(false).unwrap();
-        remote.read_to_end(&mut bytes).unwrap();
-        received.receive(&bytes).unwrap();
+        received.receive(&bytes_sent(links, remote)).unwrap();
         let mut acks = Vec::new();
         while let Some(frame) = received.next_frame().unwrap() {
             acks.push(LinkFrame::decode(frame).unwrap().ack);
