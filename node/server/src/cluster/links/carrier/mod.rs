@@ -41,7 +41,7 @@ const SIGN_PAUSE: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_millis(2);
 /// Reads of one link in a round, each as long as the buffer; what is left comes in the next round.
 const READS: usize = 4;
-/// This many socket calls take under a millisecond of CPU time. A shard under a tight CPU limit gets only a few per second.
+/// This many socket calls take under 1 ms of CPU time. Under a tight CPU limit, a shard gets only a few ms per second.
 const STEPS_PER_CLOCK_READ: usize = 32;
 
 /// The links. A round is: [`Links::read`], the shard's work, [`Links::push`], [`Links::send`].
@@ -410,12 +410,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_round_of_few_sockets_sends_signs_of_life_at_the_usual_interval() {
+    async fn a_long_round_sends_signs_of_life_at_the_usual_interval() {
         let poll = mio::Poll::new().unwrap();
-        let (mut links, remote, _) = plugged(&poll).await;
-        (0..100).for_each(|_| links.show_life());
-        assert!(!bytes_sent(links, remote).is_empty());
-
         let mut lengths = Vec::new();
         for checks in [&[0][..], &[0, 499], &[0, 499, 500, 999]] {
             let (mut links, remote, _) = plugged(&poll).await;
@@ -425,6 +421,14 @@ mod tests {
             lengths.push(bytes_sent(links, remote).len());
         }
         assert_eq!(lengths, [1, 1, 2].map(|signs| signs * lengths[0]));
+
+        let (mut links, remote, _) = plugged(&poll).await;
+        for _ in 0..2 {
+            links.next_sign = Moment(0);
+            (0..STEPS_PER_CLOCK_READ).for_each(|_| links.show_life());
+        }
+        assert_eq!(bytes_sent(links, remote).len(), 2 * lengths[0]);
+        assert_ne!(lengths[0], 0);
     }
 
     #[tokio::test]
