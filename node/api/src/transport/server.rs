@@ -9,12 +9,12 @@ use std::{convert::Infallible, io, net::SocketAddr, sync::Arc, time::Duration};
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper_util::server::conn::auto;
-use rustls::ServerConfig;
+use rustls::{ServerConfig, server::Acceptor};
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::{OwnedSemaphorePermit, Semaphore},
 };
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
@@ -133,14 +133,31 @@ impl Server {
         api: ApiBindings,
         drain: CancellationToken,
     ) -> ServedPort {
-        let mut tls = tls.clone();
-        tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        self.serve_by_curve(tasks, (files, slots), (tls, tls), api, drain)
+    }
+
+    /// As [`Self::serve`], with a cheaper key exchange for clients that do not need P-384.
+    #[doc(hidden)]
+    pub fn serve_by_curve(
+        self,
+        tasks: &Tasks,
+        (files, slots): (&Files, &ConnectionSlots),
+        (tls, without_p384): (&ServerConfig, &ServerConfig),
+        api: ApiBindings,
+        drain: CancellationToken,
+    ) -> ServedPort {
+        let with_alpn = |tls: &ServerConfig| {
+            let mut tls = tls.clone();
+            tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+            Arc::new(tls)
+        };
         let connections = Arc::new(Semaphore::new(CONNECTIONS));
         let port = Port {
             tasks: tasks.clone(),
             files: files.clone(),
             slots: slots.clone(),
-            tls: TlsAcceptor::from(Arc::new(tls)),
+            tls: with_alpn(tls),
+            tls_without_p384: with_alpn(without_p384),
             api,
             drain,
             connections: connections.clone(),
@@ -170,7 +187,8 @@ struct Port {
     tasks: Tasks,
     files: Files,
     slots: ConnectionSlots,
-    tls: TlsAcceptor,
+    tls: Arc<ServerConfig>,
+    tls_without_p384: Arc<ServerConfig>,
     api: ApiBindings,
     drain: CancellationToken,
     connections: Arc<Semaphore>,
@@ -233,7 +251,7 @@ impl Port {
     async fn serve(&self, stream: TcpStream, peer: SocketAddr, slot: Option<&ConnectionSlot>) {
         // A socket that takes no options is closed already, and the handshake finds out.
         let _ = sockets::set_options(&stream);
-        let handshake = self.tls.accept(stream);
+        let handshake = self.shake_hands(stream);
         match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
             Ok(Ok(stream)) => self.talk(stream, peer, slot).await,
             Ok(Err(error)) => tracing::debug!(%peer, %error, "api handshake failed"),
@@ -242,6 +260,16 @@ impl Port {
                 tracing::debug!(%peer, "api handshake took too long");
             }
         }
+    }
+
+    async fn shake_hands(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        let tls = if mainstay_files::crypto::needs_p384(&start.client_hello()) {
+            &self.tls
+        } else {
+            &self.tls_without_p384
+        };
+        start.into_stream(Arc::clone(tls)).await
     }
 
     async fn talk(

@@ -106,6 +106,7 @@ pub(super) async fn listen(
     let certificates = tls::ServerCertificates::load("api", vec![pair])?;
     tasks.spawn(Kind::Watch, certificates.clone().watch(hangups));
     let tls = certificates.config(&[], tls::ClientAuth::Off)?;
+    let without_p384 = certificates.without_p384(&tls, tls::ClientAuth::Off)?;
     // Its own bindings, so that a flood of requests here leaves the local socket usable.
     let api = services.clone().build()?;
     let slots = ConnectionSlots::new(files.for_api());
@@ -116,7 +117,8 @@ pub(super) async fn listen(
             url = format!("https://{}", server.address()),
             "listening"
         );
-        server.serve(tasks, (files, &slots), &tls, api.clone(), drain.clone());
+        let tls = (&*tls, &without_p384);
+        server.serve_by_curve(tasks, (files, &slots), tls, api.clone(), drain.clone());
     }
     Ok(drain)
 }

@@ -2,6 +2,7 @@
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::ResolvesClientCert;
+use rustls::crypto::ring::kx_group;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -45,7 +46,9 @@ impl ServerCertVerifier for NoVerify {
 
 #[expect(deprecated, reason = "the broker has no post-quantum key exchange either")]
 fn provider() -> rustls::crypto::CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    // Only the cheap curves, so that all brokers are measured with X25519. By default, rustls proposes P-384.
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
+    rustls::crypto::CryptoProvider { kx_groups, ..rustls::crypto::ring::default_provider() }
 }
 
 /// A client certificate and its key, PEM files.

@@ -12,7 +12,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use mainstay_files::crypto::provider;
+use mainstay_files::crypto::{provider, provider_without_p384};
 use mainstay_files::pem;
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
@@ -200,7 +200,7 @@ impl LoadedFiles {
                     what: "the CA certificate",
                     source: Box::new(source),
                 })?;
-        let mut server = ServerConfig::builder_with_provider(provider().into())
+        let mut server = ServerConfig::builder_with_provider(provider_without_p384().into())
             .with_safe_default_protocol_versions()
             .map_err(|source| unusable("the TLS versions", source))?
             .with_client_cert_verifier(verifier)

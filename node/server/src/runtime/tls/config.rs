@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use rustls::{NamedGroup, ServerConfig, server::Acceptor};
+use mainstay_files::crypto;
+use rustls::{ServerConfig, server::Acceptor};
 
 use super::{
-    ConfigError, resolver,
+    ConfigError,
     server_certificates::{ClientAuth, ServerCertificates},
 };
 use crate::runtime::tls::client_verifier::ExpiredPolicy;
@@ -17,7 +18,7 @@ const RECORD_HEADER: usize = 5;
 #[derive(Clone, Debug)]
 pub struct TlsServer {
     config: Arc<ServerConfig>,
-    /// A key exchange on P-384 costs several times as much, and rustls follows the client's order of curves.
+    /// See [`crypto::provider_without_p384`].
     without_p384: Arc<ServerConfig>,
     pub(super) certificates: ServerCertificates,
     client_auth: ClientAuth,
@@ -52,17 +53,10 @@ impl TlsServer {
         expired: ExpiredPolicy,
         max_record_bytes: usize,
     ) -> Result<Self, ConfigError> {
-        let mut cheap = mainstay_files::crypto::provider();
-        cheap
-            .kx_groups
-            .retain(|group| group.name() != NamedGroup::secp384r1);
-        let mut without_p384 = certificates.config_with(cheap, &[], client_auth)?;
-        let mut config =
-            certificates.config_with(mainstay_files::crypto::provider(), &[], client_auth)?;
+        let mut config = certificates.config_with(crypto::provider(), &[], client_auth)?;
         // rustls counts the header with it, and what encryption adds not.
         config.max_fragment_size = Some(max_record_bytes + RECORD_HEADER);
-        without_p384.max_fragment_size = config.max_fragment_size;
-        without_p384.ticketer = config.ticketer.clone();
+        let without_p384 = certificates.without_p384(&config, client_auth)?;
         Ok(Self {
             config: Arc::new(config),
             without_p384: Arc::new(without_p384),
@@ -79,9 +73,9 @@ impl TlsServer {
 
     /// `hello` is what the client has sent so far.
     pub(super) fn config(&self, hello: &[u8]) -> Arc<ServerConfig> {
-        match offers_cheap_curve(hello) {
-            Some(true) => self.without_p384.clone(),
-            Some(false) | None => self.config.clone(),
+        match needs_p384(hello) {
+            Some(false) => self.without_p384.clone(),
+            Some(true) | None => self.config.clone(),
         }
     }
 
@@ -90,12 +84,10 @@ impl TlsServer {
     }
 }
 
-/// Only with TLS 1.2: a client of 1.3 has already sent its key share, and asking for another would cost a round trip.
-fn offers_cheap_curve(mut hello: &[u8]) -> Option<bool> {
+/// `None` unless `hello` begins with a whole ClientHello.
+fn needs_p384(mut hello: &[u8]) -> Option<bool> {
     let mut acceptor = Acceptor::default();
     acceptor.read_tls(&mut hello).ok()?;
     let accepted = acceptor.accept().ok()??;
-    let hello = accepted.client_hello();
-    let is_cheap = |group: &NamedGroup| matches!(group, NamedGroup::X25519 | NamedGroup::secp256r1);
-    Some(resolver::tls12_curves(&hello)?.iter().any(is_cheap))
+    Some(crypto::needs_p384(&accepted.client_hello()))
 }

@@ -145,8 +145,8 @@ impl ResolvesServerCert for Resolver {
 }
 
 /// The curves that a client lists, unless it offers TLS 1.3.
-pub(super) fn tls12_curves<'a>(hello: &ClientHello<'a>) -> Option<&'a [NamedGroup]> {
-    let is_tls13 = (hello.cipher_suites().iter()).any(|suite| u16::from(*suite) >> 8 == 0x13);
+fn tls12_curves<'a>(hello: &ClientHello<'a>) -> Option<&'a [NamedGroup]> {
+    let is_tls13 = mainstay_files::crypto::offers_tls13(hello);
     hello.named_groups().filter(|_| !is_tls13)
 }
 

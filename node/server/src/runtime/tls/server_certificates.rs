@@ -81,6 +81,25 @@ impl ServerCertificates {
         Ok(Arc::new(config))
     }
 
+    /// The counterpart of `config` for clients that do not need P-384. Each resumes the sessions of the other.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::config`].
+    #[doc(hidden)]
+    pub fn without_p384(
+        &self,
+        config: &ServerConfig,
+        client_auth: ClientAuth,
+    ) -> Result<ServerConfig, ConfigError> {
+        let provider = mainstay_files::crypto::provider_without_p384();
+        let mut cheap = self.config_with(provider, &[], client_auth)?;
+        cheap.alpn_protocols.clone_from(&config.alpn_protocols);
+        cheap.max_fragment_size = config.max_fragment_size;
+        cheap.ticketer = Arc::clone(&config.ticketer);
+        Ok(cheap)
+    }
+
     pub(super) fn config_with(
         &self,
         provider: CryptoProvider,
