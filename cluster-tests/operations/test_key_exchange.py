@@ -12,6 +12,8 @@ from support.cluster import binary
 CHEAP = {
     "-tls1_3 -curves X25519:P-384": "X25519",
     "-tls1_3 -curves P-256:P-384": "prime256v1",
+    # A ClientHello of over 4 KiB, as with the ticket of a client that has a certificate chain.
+    f"-tls1_3 -curves X25519:P-384 -alpn mqtt,h2,{','.join(['x' * 250] * 20)}": "X25519",
     "-tls1_2 -curves P-521:P-384:P-256": "prime256v1",
 }
 P384 = {"-tls1_3 -curves P-384:P-256": "secp384r1", "-tls1_3 -curves P-384": "secp384r1"}

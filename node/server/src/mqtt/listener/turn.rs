@@ -4,7 +4,6 @@ use mainstay_core::{
     ids::{ClientId, SessionKey, SpaceId},
     state::catalog::Catalog,
 };
-use rustls::server::Acceptor;
 use tokio::time::sleep;
 
 use super::{
@@ -16,7 +15,10 @@ use super::{
     refusal_report::{Refusal, TOO_MANY_LOGINS},
     reject::Reject,
 };
-use crate::{mqtt::auth::Attempt, runtime::tls::canonical_server_name};
+use crate::{
+    mqtt::auth::Attempt,
+    runtime::tls::{canonical_server_name, peek_hello},
+};
 
 /// `hello` is what the client has sent of its handshake.
 #[expect(clippy::result_large_err, reason = "the caller returns the same error")]
@@ -112,10 +114,8 @@ fn tenant_of(catalog: &Catalog, space: SpaceId) -> Tenant {
 }
 
 /// `None` also if the ClientHello is incomplete or malformed.
-fn server_name(mut hello: &[u8]) -> Option<Box<str>> {
-    let mut acceptor = Acceptor::default();
-    acceptor.read_tls(&mut hello).ok()?;
-    let accepted = acceptor.accept().ok()??;
+fn server_name(hello: &[u8]) -> Option<Box<str>> {
+    let accepted = peek_hello(hello)?;
     let hello = accepted.client_hello();
     hello.server_name().map(canonical_server_name)
 }
@@ -127,12 +127,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_whole_client_hello_names_the_server() {
+    fn a_whole_client_hello_of_5_kb_names_the_server() {
         let config = ClientConfig::builder_with_provider(mainstay_files::crypto::provider().into());
         let config = config.with_safe_default_protocol_versions().unwrap();
         let config = config.with_root_certificates(RootCertStore::empty());
+        let mut config = config.with_no_client_auth();
+        config.alpn_protocols = vec![vec![b'x'; 250]; 20];
         let name = "Plant.example.org".try_into().unwrap();
-        let client = ClientConnection::new(config.with_no_client_auth().into(), name);
+        let client = ClientConnection::new(config.into(), name);
         let mut hello = Vec::new();
         client.unwrap().write_tls(&mut hello).unwrap();
         assert_eq!(server_name(&hello).as_deref(), Some("plant.example.org"));

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use mainstay_files::crypto;
-use rustls::{ServerConfig, server::Acceptor};
+use rustls::{
+    ServerConfig,
+    server::{Accepted, Acceptor},
+};
 
 use super::{
     ConfigError,
@@ -73,7 +76,7 @@ impl TlsServer {
 
     /// `hello` is what the client has sent so far.
     pub(super) fn config(&self, hello: &[u8]) -> Arc<ServerConfig> {
-        match needs_p384(hello) {
+        match peek_hello(hello).map(|hello| crypto::needs_p384(&hello.client_hello())) {
             Some(false) => self.without_p384.clone(),
             Some(true) | None => self.config.clone(),
         }
@@ -84,10 +87,14 @@ impl TlsServer {
     }
 }
 
-/// `None` unless `hello` begins with a whole ClientHello.
-fn needs_p384(mut hello: &[u8]) -> Option<bool> {
+/// Parses a ClientHello without starting a handshake. `None` if it is incomplete or malformed.
+pub(crate) fn peek_hello(mut bytes: &[u8]) -> Option<Accepted> {
     let mut acceptor = Acceptor::default();
-    acceptor.read_tls(&mut hello).ok()?;
-    let accepted = acceptor.accept().ok()??;
-    Some(crypto::needs_p384(&accepted.client_hello()))
+    // Each read takes at most 4 KiB, which a ticket with a client's certificate chain can exceed.
+    while acceptor.read_tls(&mut bytes).ok()? > 0 {
+        if let Some(accepted) = acceptor.accept().ok()? {
+            return Some(accepted);
+        }
+    }
+    None
 }

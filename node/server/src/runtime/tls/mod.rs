@@ -32,6 +32,7 @@ pub use changes::Changes;
 pub use client_certificate::{ClientCertificate, ProvenCertificate, VouchedCertificate, key_kind};
 pub use client_verifier::ExpiredPolicy;
 pub use config::TlsServer;
+pub(crate) use config::peek_hello;
 pub use diagnosis::Diagnosis;
 pub use handshake::{HandshakeError, TlsConnection, shake_hands};
 pub use key_pair::{CertificateFiles, ConfigError};
