@@ -89,6 +89,8 @@ impl Fake {
         let (connections, incoming) = Connections::accept(listener);
         let shared = (Arc::clone(&state), connections.clone());
         let router = Router::new().fallback(move |request| answer(shared.clone(), request));
+        // For tonic's server, so that a handshake takes one round trip, as with a node.
+        let _ = mainstay_files::crypto::provider_without_p384().install_default();
         let identity = Identity::from_pem(cert.pem(), signing_key.serialize_pem());
         let server = Server::builder()
             .tls_config(ServerTlsConfig::new().identity(identity))

@@ -203,8 +203,11 @@ pub(crate) fn shake(
     server: &TlsServer,
     client: &mut ClientConnection,
 ) -> Result<TlsSession, RecordError> {
-    let mut session = TlsSession::new(server).unwrap();
     let (mut held, mut plain) = (Vec::new(), Vec::new());
+    while client.wants_write() {
+        client.write_tls(&mut held).unwrap();
+    }
+    let mut session = TlsSession::for_hello(server, &held).unwrap();
     loop {
         let before = held.len();
         while client.wants_write() {
