@@ -28,7 +28,7 @@ pub fn provider_without_p384() -> CryptoProvider {
     provider
 }
 
-/// Whether a client offers no cheaper curve, or offers TLS 1.3 and prefers P-384, for which it has then sent a key share.
+/// Whether a client offers no cheaper curve, or lists P-384 before them in TLS 1.3, usually with a key share for it.
 pub fn needs_p384(hello: &ClientHello<'_>) -> bool {
     let is_cheap = |group: &NamedGroup| matches!(group, NamedGroup::X25519 | NamedGroup::secp256r1);
     let has_share = |group: &NamedGroup| *group == NamedGroup::secp384r1 && offers_tls13(hello);
