@@ -59,7 +59,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         let path = file?.path();
         if path.extension().is_some_and(|extension| extension == "rs") {
             let code = fs::read_to_string(&path)?;
-            fs::write(path, with_default_methods(&with_erased_calls(&code)))?;
+            let code = with_boxed_follow_stream(&with_erased_calls(&code));
+            fs::write(path, with_default_methods(&code))?;
         }
     }
     Ok(())
@@ -72,6 +73,19 @@ fn with_erased_calls(code: &str) -> String {
             "self.inner.unary(req, path, codec).await",
             "crate::erased::decode_response(self.inner.unary(crate::erased::encode_request(req), path, codec).await?)",
         )
+}
+
+/// An associated type cannot have a default, so the one of this newer RPC would break implementations of `BackupService`.
+fn with_boxed_follow_stream(code: &str) -> String {
+    const BOXED: &str = "BoxStream<super::FollowBackupResponse>";
+    let Some((before, after)) = code
+        .split_once("/// Server streaming response type for the Follow method.")
+        .and_then(|(before, rest)| Some((before, rest.split_once(';')?.1)))
+    else {
+        return code.to_owned();
+    };
+    let after = after.replace("Self::FollowStream", BOXED);
+    format!("{before}{}", after.replace("T::FollowStream", BOXED))
 }
 
 /// Lets each method of a service respond UNIMPLEMENTED by default, so that a new RPC breaks no implementation. tonic's
@@ -140,6 +154,8 @@ fn public(root: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
     fs::write(out.join("comments.rs"), comments(&mut compiler))?;
     let mut prost = tonic_prost_build::Config::new();
     prost.skip_debug(SECRET);
+    // It had both in 0.5.0, and prost derives neither for a message with a list of messages.
+    prost.message_attribute(".mainstay.v1.Stream", "#[derive(Eq, Hash)]");
     // An operation says by name what its metadata and response are.
     prost.enable_type_names();
     prost.type_name_domain(["."], "type.googleapis.com");

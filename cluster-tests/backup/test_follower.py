@@ -238,7 +238,7 @@ def test_the_cluster_reports_a_follower_that_has_stopped(cluster, tmp_path):
 
     cluster.local("backup", "unfollow")
     old = now() - timedelta(seconds=DEADLINE_SECONDS + 1)
-    cluster.apis[0].good("POST", CONFIRM, {"follower": {"restorableUntil": rfc3339(old)}})
+    cluster.apis[0].good("POST", f"{CONFIRM}Follower", {"restorableUntil": rfc3339(old)})
     until(lambda: f"both have a warning: {warnings(cluster)}", lambda: all(warnings(cluster)), WAIT, 0.2)
     unfollow(cluster)
     assert warnings(cluster) == [[], []]

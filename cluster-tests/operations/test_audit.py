@@ -210,6 +210,7 @@ def change_cluster(session, directory):
     session.call("RecoverDataGroup", "POST", f"{V1}/cluster:recoverDataGroup", {"group": 1}, status=404)
     session.call("LeaveCluster", "POST", f"{V1}/nodes/n0:leave", status=400)
     session.call("ConfirmBackup", "POST", f"{V1}/backups:confirm")
+    session.call("ConfirmFollower", "POST", f"{V1}/backups:confirmFollower")
     session.remote("CreateBackup", "mainstay.CreateBackup", "backup", "create", directory / "remote")
     session.follow(directory / "followed")
     session.local("Backup", "mainstay.CreateBackup", "backup", "create", directory / "local")

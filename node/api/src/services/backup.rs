@@ -17,7 +17,7 @@ use mainstay_core::state::spools::{Chunk, ChunkReadError};
 use mainstay_core::time::WallTime;
 use mainstay_proto::mainstay::v1::{
     BackupDescription, BackupPart, ConfirmBackupRequest, ConfirmBackupResponse,
-    CreateBackupRequest, FollowBackupRequest, FollowerProgress, backup_part::Part,
+    ConfirmFollowerRequest, CreateBackupRequest, FollowBackupRequest, backup_part::Part,
     backup_service_server::BackupService,
 };
 use mainstay_server::runtime::tasks::ThrottledWriter;
@@ -67,7 +67,6 @@ pub(crate) struct Backups {
 #[tonic::async_trait]
 impl BackupService for Backups {
     type CreateStream = BackupParts;
-    type FollowStream = backup_log::Responses;
 
     async fn create(
         &self,
@@ -103,11 +102,29 @@ impl BackupService for Backups {
         &self,
         request: Request<ConfirmBackupRequest>,
     ) -> Result<Response<ConfirmBackupResponse>, Status> {
-        let caller = self.context.authenticate(&request).await?;
+        self.record(&request, None).await
+    }
+
+    async fn confirm_follower(
+        &self,
+        request: Request<ConfirmFollowerRequest>,
+    ) -> Result<Response<ConfirmBackupResponse>, Status> {
+        self.record(&request, Some(request.get_ref())).await
+    }
+}
+
+impl Backups {
+    /// Records the progress of a follower, or else a stored backup.
+    async fn record<T: prost::Name>(
+        &self,
+        request: &Request<T>,
+        follower: Option<&ConfirmFollowerRequest>,
+    ) -> Result<Response<ConfirmBackupResponse>, Status> {
+        let caller = self.context.authenticate(request).await?;
         let record = async {
             rights::check(&caller.identity.grant, Action::BackUp, None)?;
             let cluster = self.context.cluster();
-            let (command, level) = match &request.get_ref().follower {
+            let (command, level) = match follower {
                 None => (
                     Command::RecordBackup(cluster.now()),
                     FeatureLevel::RELEASE_0_5,
@@ -136,7 +153,7 @@ impl BackupService for Backups {
 }
 
 fn follower_of(
-    progress: &FollowerProgress,
+    progress: &ConfirmFollowerRequest,
     cluster: &dyn ClusterState,
 ) -> Result<Option<BackupFollower>, Status> {
     if !progress.cluster_id.is_empty() && progress.cluster_id != cluster.names().0 {

@@ -54,13 +54,14 @@ const ROLES: [Role; 5] = [
 ];
 /// These authenticate the caller from the request itself, or return only addresses. Backups, files and changes of stream
 /// connections and routes need an admin of all folders, and have their own tests, as have the lists of folders and routes.
-const WITHOUT_ROLE: [&str; 16] = [
+const WITHOUT_ROLE: [&str; 17] = [
     "AccessService.DeleteRoute",
     "AccessService.ListRoutes",
     "AccessService.SetRoute",
     "ApiEndpointService.Get",
     "ApiEndpointService.List",
     "BackupService.Confirm",
+    "BackupService.ConfirmFollower",
     "BackupService.Create",
     "BackupService.Follow",
     "FleetService.Apply",

@@ -107,6 +107,7 @@ pub struct Node {
     #[schemars(range(max = ShardId::MAX))]
     pub shards: u8,
     /// Allow core dumps, as far as the system's limit does. They contain keys, payloads and HMACs of passwords. Default: false.
+    #[doc(hidden)]
     #[serde(default)]
     pub core_dumps: bool,
 }

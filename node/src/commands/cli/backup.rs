@@ -14,7 +14,7 @@ use mainstay_client::{
 };
 
 use mainstay_core::state::replica::FeatureLevel;
-use mainstay_proto::mainstay::v1::{ConfirmBackupRequest, FollowerProgress};
+use mainstay_proto::mainstay::v1::{ConfirmBackupRequest, ConfirmFollowerRequest};
 
 use crate::{
     commands::{
@@ -79,10 +79,10 @@ pub(super) fn run(command: BackupCommand, printer: &Printer) -> Result<(), Failu
             Ok(result?)
         }
         BackupCommand::Unfollow { remote } => {
-            let request = ConfirmBackupRequest { follower: Some(FollowerProgress::default()) };
+            let request = ConfirmFollowerRequest::default();
             runtime.block_on(async {
                 let client = Target::of(&remote).client().await?;
-                Ok::<_, Failure>(Box::pin(client.query::<()>(SERVICE, "Confirm", &request)).await?)
+                Ok::<_, Failure>(Box::pin(client.query::<()>(SERVICE, "ConfirmFollower", &request)).await?)
             })?;
             Ok(printer.report(Value::Map(Vec::new()), "the cluster no longer expects a continuous backup\n")?)
         }
@@ -160,7 +160,7 @@ fn selection(source: &Source) -> Result<Option<Selection>, Failure> {
 async fn confirm(target: Target) {
     let call = async {
         let client = target.client().await?;
-        let request = ConfirmBackupRequest::default();
+        let request = ConfirmBackupRequest {};
         match Box::pin(client.query::<()>(SERVICE, "Confirm", &request)).await {
             // A node of an earlier release.
             Err(error) if error.code() == Some(tonic::Code::Unimplemented) => Ok(()),

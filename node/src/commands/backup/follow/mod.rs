@@ -18,7 +18,7 @@ use futures_util::future::LocalBoxFuture;
 use mainstay_client::{api::ApiClient, size};
 use mainstay_core::time::WallTime;
 use mainstay_proto::mainstay::v1::{
-    ConfirmBackupRequest, FollowBackupRequest, FollowBackupResponse, FollowerProgress,
+    ConfirmFollowerRequest, FollowBackupRequest, FollowBackupResponse,
 };
 use tokio::{
     runtime::Handle,
@@ -535,13 +535,12 @@ async fn confirm(client: ApiClient, chain: Arc<Chain>, until: WallTime) {
         seconds: until.0.div_euclid(1_000_000_000),
         nanos: until.0.rem_euclid(1_000_000_000) as i32,
     });
-    let request = ConfirmBackupRequest {
-        follower: Some(FollowerProgress {
-            restorable_until,
-            cluster_id: chain.history.cluster_id.clone(),
-        }),
+    let request = ConfirmFollowerRequest {
+        restorable_until,
+        cluster_id: chain.history.cluster_id.clone(),
     };
-    match Box::pin(client.query::<()>("mainstay.v1.BackupService", "Confirm", &request)).await {
+    let call = client.query::<()>("mainstay.v1.BackupService", "ConfirmFollower", &request);
+    match Box::pin(call).await {
         Ok(()) => chain.state().confirmed = Some(until),
         Err(error) => progress::warn(format_args!(
             "the cluster has not recorded the progress of the backup: {error}"
