@@ -190,6 +190,14 @@ def test_it_refuses_to_start_with_what_cannot_work(cluster, key, tmp_path):
     assert archive.names() == []
 
 
+@pytest.mark.parametrize("path", [CONFIRM, f"{CONFIRM}Follower"])
+def test_only_a_role_that_may_back_up_confirms_a_backup(cluster, path):
+    def status(role):
+        return Api(cluster.nodes[0]["api"], new_token(cluster, role)["token"], cluster.ca).call("POST", path, {})[0]
+
+    assert [status(role) for role in ("viewer", "editor", "operator", "backup")] == [403, 403, 403, 200]
+
+
 def test_the_role_backup_may_do_nothing_else(cluster, broker, key, tmp_path):
     token = new_token(cluster)["token"]
     Archive(tmp_path / "file", [key]).run("create", *connection(cluster, token)).good()
