@@ -74,7 +74,6 @@ pub trait ClusterState: fmt::Debug + Send + Sync + 'static {
     }
 
     /// The consensus, whose log a backup follows.
-    #[doc(hidden)]
     fn consensus(&self) -> Option<&RaftHandle> {
         None
     }

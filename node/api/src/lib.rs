@@ -23,7 +23,6 @@ pub mod services;
 #[cfg(test)]
 pub mod tests;
 
-#[doc(hidden)]
 pub use self::transport::caller_record::Peer;
 pub use self::{
     cluster_state::ClusterState,

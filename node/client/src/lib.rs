@@ -21,5 +21,4 @@ pub mod access;
 
 pub mod mosquitto;
 
-#[doc(hidden)]
 pub mod boxed;

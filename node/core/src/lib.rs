@@ -12,7 +12,6 @@ compile_error!(
 
 pub mod ids;
 pub mod limits;
-#[doc(hidden)]
 pub mod plural;
 pub mod time;
 

@@ -5,7 +5,6 @@
 //! `state::replica::SpaceLimits`, everything else is a constant. Nothing here decides what
 //! happens at a bound.
 
-#[doc(hidden)]
 pub mod labels;
 
 use std::time::Duration;
@@ -102,7 +101,6 @@ pub fn is_user_share_used(limit: usize, used: usize, has: impl FnOnce(usize) -> 
 pub const SPACE_INTEGRATIONS: usize = 32;
 
 /// Streams of one registry or broker, for the same reason.
-#[doc(hidden)]
 pub const SPACE_STREAMS: usize = 32;
 
 /// Subscriptions to streams on one node. Each holds a piece of a chunk, and looks at every record. One login gets 1,000; see
@@ -110,9 +108,7 @@ pub const SPACE_STREAMS: usize = 32;
 pub(crate) const NODE_STREAM_READERS: usize = 1_111;
 
 /// Stored positions of one stream, and of one login in it.
-#[doc(hidden)]
 pub const STREAM_POSITIONS: usize = 10_000;
-#[doc(hidden)]
 pub const LOGIN_POSITIONS: usize = 1_000;
 
 /// Rules of one user, with those of its roles. Each message that is checked may be compared with all of them.
@@ -238,7 +234,6 @@ impl Default for Limits {
 }
 
 /// Reads bytes: `1048576`, `100MiB`, `1.5GiB` or `500MB`.
-#[doc(hidden)]
 pub fn parse_size(text: &str) -> Option<u64> {
     let unit = text.find(|c: char| !c.is_ascii_digit() && c != '.');
     let (count, unit) = text.split_at(unit.unwrap_or(text.len()));

@@ -191,7 +191,6 @@ pub struct Timing {
 
 impl Timing {
     /// How long a node of a cluster keeps its clients after its lease has expired; 12 s by default.
-    #[doc(hidden)]
     pub fn max_pause(&self) -> Duration {
         4 * self.fence_after
     }
@@ -215,7 +214,6 @@ impl Default for Timing {
 }
 
 /// Each unit of a duration with its milliseconds, largest first.
-#[doc(hidden)]
 pub const DURATION_UNITS: [(&str, u64); 5] = [
     ("d", 86_400_000),
     ("h", 3_600_000),
@@ -225,7 +223,6 @@ pub const DURATION_UNITS: [(&str, u64); 5] = [
 ];
 
 /// Reads `500ms`, `90s`, `2h`, `1h30m` or `3d`.
-#[doc(hidden)]
 pub fn parse_duration(text: &str) -> Option<Duration> {
     let (mut millis, mut rest) = (0_u64, text);
     while !rest.is_empty() {

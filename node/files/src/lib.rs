@@ -22,5 +22,4 @@ pub mod password_hash;
 
 pub mod secret;
 
-#[doc(hidden)]
 pub mod crypto;

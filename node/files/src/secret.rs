@@ -57,7 +57,6 @@ pub fn reference(text: &str) -> Result<Option<&str>, InvalidReference> {
 }
 
 /// How much a literal secret resembles a variable. Nothing expands one, so every reader of the file would know the secret.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lookalike {
     /// A real secret can look like this, such as `$ECRET_PASS` or `{{Winter2026}}`.
@@ -67,7 +66,6 @@ pub enum Lookalike {
 }
 
 /// `None` for a reference, and for an ordinary secret.
-#[doc(hidden)]
 pub fn lookalike(text: &str) -> Option<Lookalike> {
     if text.contains(PREFIX) {
         return None;

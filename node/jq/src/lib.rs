@@ -27,12 +27,9 @@ mod rewrite;
 
 mod program;
 
-#[doc(hidden)]
 pub use deleted_payload::has_lost_payload;
 pub use jaq_json::{Map, Rc, Val};
-#[doc(hidden)]
 pub use json::{is_same_json, parse_json_bytes};
 pub use json::{parse_json, to_json};
-#[doc(hidden)]
 pub use observations::Observations;
 pub use program::{Environment, Program};

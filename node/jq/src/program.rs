@@ -169,13 +169,11 @@ impl Program {
     }
 
     /// Whether it begins with `strict |`.
-    #[doc(hidden)]
     pub fn is_strict(&self) -> bool {
         self.is_strict
     }
 
     /// Describes its constant regular expressions that do not compile. Each call compiles them.
-    #[doc(hidden)]
     pub fn warnings(&self) -> impl Iterator<Item = String> {
         self.patterns.iter().filter_map(|(pattern, flags)| {
             let [pattern, flags] = [pattern, flags].map(|text| Val::from(text.clone()));
@@ -188,13 +186,11 @@ impl Program {
     }
 
     /// `false` only if no result depends on `.payload` or `.payload_base64`, and one that is the input has both unchanged.
-    #[doc(hidden)]
     pub fn reads_payload(&self) -> bool {
         self.reads_payload
     }
 
     /// Whether its text has `payload: null` or `.payload = null`.
-    #[doc(hidden)]
     pub fn writes_null_payload(&self) -> bool {
         self.writes_null_payload
     }

@@ -47,7 +47,6 @@ pub fn trusting(authorities: Vec<CertificateDer<'static>>) -> Result<TlsBuilder,
 }
 
 /// Makes a configuration trust these instead, as [`trusting`] does. If none can be used, it stays as it is.
-#[doc(hidden)]
 pub fn replace_authorities(config: &mut ClientConfig, authorities: Vec<CertificateDer<'static>>) {
     if let Ok(verifier) = ServerVerifier::new(authorities, Arc::clone(config.crypto_provider())) {
         let verifier = Arc::new(verifier);

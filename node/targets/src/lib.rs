@@ -25,7 +25,6 @@ pub use bridge::MqttServer;
 pub use kinds::{
     DeliveryDefaults, check, decode, defaults, destination, encode, limits, open, setting_of_0_4,
 };
-#[doc(hidden)]
 pub use result_rules::{check_result, result_warnings};
 pub use sink::{
     InboundMessage, InvalidTarget, LocalNode, Postponed, Sink, SinkContext, Unpublishable,

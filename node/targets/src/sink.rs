@@ -86,7 +86,6 @@ pub struct InboundMessage {
     /// As in [`mainstay_core::shard::Bridged`]; `false` at first.
     pub is_spooled: bool,
     /// As in [`mainstay_core::shard::Bridged`].
-    #[doc(hidden)]
     pub original: Option<Arc<Original>>,
 }
 

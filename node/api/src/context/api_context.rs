@@ -122,13 +122,11 @@ impl ApiContext {
     }
 
     /// This node's ports for MQTT without and with TLS, for the console's sample commands; 0 for none.
-    #[doc(hidden)]
     pub fn set_mqtt_ports(&self, ports: [u16; 2]) {
         self.0.mqtt_ports.get_or_init(|| ports);
     }
 
     /// Enables single sign-on in the services that are added afterwards.
-    #[doc(hidden)]
     pub fn set_oidc(&self, config: Oidc) {
         self.0.oidc.get_or_init(|| config);
     }

@@ -78,7 +78,6 @@ pub trait DataPublisher: fmt::Debug + Send + Sync + 'static {
 
     /// Publishes messages of one space in order. Returns the results of those that it tried, or the index of one for which
     /// none was published.
-    #[doc(hidden)]
     async fn submit_all(
         &self,
         submissions: Vec<Submission>,

@@ -8,7 +8,6 @@ use std::{
 use tokio::task::futures::TaskLocalFuture;
 
 /// The other end of a connection. Its server adds it to the extensions of each request, so no header can set it.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub enum Peer {
     Address(IpAddr),

@@ -137,7 +137,6 @@ impl Server {
     }
 
     /// As [`Self::serve`], with a cheaper key exchange for clients that do not need P-384.
-    #[doc(hidden)]
     pub fn serve_by_curve(
         self,
         tasks: &Tasks,

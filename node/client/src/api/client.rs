@@ -341,7 +341,6 @@ impl ApiClient {
     ///
     /// # Errors
     /// The server's status.
-    #[doc(hidden)]
     pub fn follow_backup(
         &self,
         request: FollowBackupRequest,

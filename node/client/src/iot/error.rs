@@ -45,7 +45,6 @@ pub enum Error {
     #[error("{}", output::escape::text(.0))]
     Transform(String),
     /// A read or replay of a stream lacks messages of its range.
-    #[doc(hidden)]
     #[error("{0}")]
     Incomplete(String),
     /// The terminal, standard input or the system's randomness failed.

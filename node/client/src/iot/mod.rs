@@ -33,7 +33,6 @@ mod session;
 mod single_broker;
 pub(crate) mod space;
 mod stream;
-#[doc(hidden)]
 pub mod times;
 mod topic;
 mod tree;
@@ -56,7 +55,6 @@ pub use mqtt::{Pub, Sub};
 pub(crate) use reference::{Reference, ResourceArgument};
 pub(crate) use session::Session;
 pub(crate) use space::{Space, SpaceFlags};
-#[doc(hidden)]
 pub use stream::StreamCommand;
 pub use topic::TopicCommand;
 pub use tree::{Broker as BrokerCommand, IotCommand};

@@ -69,7 +69,6 @@ pub enum IotCommand {
         command: mqtt::MqttCommand,
     },
     /// Same as `mainstay stream`.
-    #[doc(hidden)]
     Stream {
         #[command(subcommand)]
         command: Box<StreamCommand>,

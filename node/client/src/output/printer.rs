@@ -29,7 +29,6 @@ impl Printer {
     }
 
     /// For a command that writes its own CSV.
-    #[doc(hidden)]
     pub fn csv() -> Self {
         Self {
             is_csv: true,

@@ -18,11 +18,9 @@ mod subscribe;
 #[cfg(test)]
 mod access_test;
 
-#[doc(hidden)]
 pub use check::check_with;
 pub use check::{AccessCheck, check};
 pub use publish::{LastPermit, Permit, Retention, publish};
-#[doc(hidden)]
 pub use stream::StreamFilter;
 pub(crate) use stream::UnreadableFilter;
 pub use subscribe::{DeniedFilter, GrantedFilters, subscribe};

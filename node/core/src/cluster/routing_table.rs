@@ -120,7 +120,6 @@ pub struct RoutingTable {
     pub routes: Routes,
     pub groups: Groups,
     pub integrations: IntegrationRoutes,
-    #[doc(hidden)]
     pub streams: Streams,
     pub held_partitions: HeldPartitions,
     /// Those of them that hold their own members too.
@@ -130,7 +129,6 @@ pub struct RoutingTable {
     /// What was revoked since the last table. The shards close these connections when they adopt this one.
     pub revoked: Vec<RevokedAccess>,
     /// The log index of each of `revoked`. A revocation without one covers every session.
-    #[doc(hidden)]
     pub revoked_at: Vec<Index>,
 }
 

@@ -75,11 +75,9 @@ pub enum ControlRequest {
         /// The shard can take `AppendPartResult`, and keeps the order itself; see [`ShardEvent::TrackAppends`].
         is_tracked: bool,
         /// If it is tracked, the connection that has published each record.
-        #[doc(hidden)]
         publishers: Vec<Option<Epoch>>,
     },
     /// The `Release` that follows has not waited for all appends of its connection. Not answered.
-    #[doc(hidden)]
     AbandonAppends(Epoch),
     /// A client has sent DISCONNECT, and its `Release` waits for its appends. Not answered.
     DropWill { key: SessionKey, epoch: Epoch },
@@ -89,7 +87,6 @@ pub enum ControlRequest {
         done: Vec<Range<u64>>,
     },
     /// From the consumer of a closed partition. Not answered.
-    #[doc(hidden)]
     RemainingKeys(crate::state::data_groups::RemainingKeys),
     /// One subscription of each filter has ended. Not answered.
     ReleaseFilters {
@@ -111,7 +108,6 @@ pub enum ControlRequest {
         /// The integration that publishes it, which decides what other integrations take it.
         bridge: Option<SpoolId>,
         /// Of a republished message: the hashed key of its original.
-        #[doc(hidden)]
         key: Option<u64>,
         /// A bridge delivers a message even if it cannot be retained.
         must_retain: bool,
@@ -136,47 +132,35 @@ pub enum ControlRequest {
     /// `Drain`. Control ends the incarnation if it comes without these.
     ConnectionsClosed,
     /// A connection that was taken over is still being read. Not answered.
-    #[doc(hidden)]
     ExtendHandover(Epoch),
     /// The shard wants to propose more messages. Answered with [`ShardEvent::Credit`].
-    #[doc(hidden)]
     Credit,
     /// The client of a [`ControlRequest::Claim`] has closed without a PUBLISH. The claim still gets its response.
-    #[doc(hidden)]
     ClaimantClosed(ConnId),
     /// As [`ControlRequest::Claim`], with all that a listener knows.
-    #[doc(hidden)]
     Login(Box<LoginClaim>),
     /// The response to [`ShardEvent::PortionSent`].
-    #[doc(hidden)]
     PortionTaken,
     /// Requests that only propose, and are to share a log entry.
-    #[doc(hidden)]
     Several(Vec<ControlRequest>),
     /// The shard has its first reader of a stream. Answered with [`ShardEvent::StreamChanged`], now and after each change.
-    #[doc(hidden)]
     WatchStream(SpoolId),
     /// The last one has ended. Not answered.
-    #[doc(hidden)]
     UnwatchStream(SpoolId),
     /// Stream readers have moved. Not answered.
-    #[doc(hidden)]
     UpdatePositions(Vec<PositionUpdate>),
     /// As `WaitForAllNodes`, for some of them.
-    #[doc(hidden)]
     WaitForNodes {
         id: RequestId,
         index: Index,
         nodes: NodeSet,
     },
     /// Answered by [`ShardEvent::Backlog`], unless the connection has lost its session.
-    #[doc(hidden)]
     Backlog(Epoch),
 }
 
 impl ControlRequest {
     /// Whether it does nothing but add a command to the work lane.
-    #[doc(hidden)]
     pub fn only_proposes(&self) -> bool {
         matches!(
             self,
@@ -193,7 +177,6 @@ impl ControlRequest {
     }
 }
 
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct LoginClaim {
     pub claim: Claim,
@@ -205,7 +188,6 @@ pub struct LoginClaim {
 }
 
 /// When a CONNECT reached this node.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct ConnectArrival {
     pub at: WallTime,
@@ -223,7 +205,6 @@ pub struct KeptSubscriptions {
     pub epoch: Epoch,
     pub subscriptions: Vec<PersistentSubscription>,
     /// The connection has these filters already, and no change of its subscriptions is on its way to the log.
-    #[doc(hidden)]
     pub is_repeated: bool,
 }
 
@@ -279,7 +260,6 @@ pub enum ShardEvent {
     /// for each filter.
     NoRoomForRetained { id: RequestId },
     /// Precedes `Subscribed` if a persistent session's SUBSCRIBE needed no command.
-    #[doc(hidden)]
     SubscriptionsUnchanged { id: RequestId },
     /// The outcome of an `UpdateSession` or a `Release`. A refusal closes the connection.
     SessionUpdateResult { id: RequestId, outcome: Outcome },
@@ -322,7 +302,6 @@ pub enum ShardEvent {
     Consume {
         partition: PartitionId,
         state: Option<(Arc<Group>, Arc<Partition>)>,
-        #[doc(hidden)]
         switch: crate::state::data_groups::SwitchRole,
     },
     /// The answer to `WaitForAllNodes`.
@@ -330,13 +309,10 @@ pub enum ShardEvent {
     /// The log has dropped messages, for the counters of the node.
     MessagesDropped { reason: DropReason, copies: u64 },
     /// The response to [`ControlRequest::Credit`]: the commands that all shards of the node may propose together.
-    #[doc(hidden)]
     Credit(usize),
     /// Follows some [`ShardEvent::Backlog`]s of a broadcast. More come after [`ControlRequest::PortionTaken`].
-    #[doc(hidden)]
     PortionSent,
     /// The newest state of a stream that the shard watches; `None` if it was deleted.
-    #[doc(hidden)]
     StreamChanged {
         spool: SpoolId,
         state: Option<(Arc<Stream>, Arc<Partition>)>,
@@ -344,9 +320,7 @@ pub enum ShardEvent {
     },
     /// Precedes `Claimed` or `HandoverEnded`: an earlier connection of the session may have a will or message at this index, which
     /// not all subscribers have yet.
-    #[doc(hidden)]
     PredecessorLogged { conn: ConnId, index: Index },
     /// Precedes `Claimed`: the connection asked for a persistent session, which a later one has.
-    #[doc(hidden)]
     SessionWithheld { conn: ConnId },
 }

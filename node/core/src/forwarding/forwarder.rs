@@ -63,13 +63,10 @@ pub struct Assignment {
     pub are_dead_letters_full: bool,
     /// See [`share`].
     pub share: usize,
-    #[doc(hidden)]
     pub switch: SwitchRole,
     /// The integration has a running replay, and this forwarder's node reads its batches.
-    #[doc(hidden)]
     pub feeds_replay: bool,
     /// Its backlog may have messages of a replay. Looking for them costs a little for each message.
-    #[doc(hidden)]
     pub counts_replays: bool,
 }
 
@@ -354,7 +351,6 @@ impl Forwarder {
     }
 
     /// The command for the report that [`Self::poll_report`] has just returned.
-    #[doc(hidden)]
     pub fn command_for(&mut self, report: ForwardingReport) -> Command {
         let filtered = self.take_filtered();
         match self.reports.replayed.take() {
@@ -397,7 +393,6 @@ impl Forwarder {
     }
 
     /// To be proposed as a report is. For a closed partition, once every message was read and all progress is committed.
-    #[doc(hidden)]
     pub fn poll_remaining_keys(&mut self, now: Moment) -> Option<RemainingKeys> {
         let backlog = self.readers.backlog();
         // With one request at a time, `pending` does not know the keys.

@@ -80,7 +80,6 @@ impl Message {
     }
 
     /// As [`Self::result`], for more results.
-    #[doc(hidden)]
     #[must_use]
     pub fn nth_result(&self, number: u16, mut bytes: Box<[u8]>) -> Self {
         IntegrationRecord::set_key_hash(&mut bytes, self.key());

@@ -39,7 +39,6 @@ pub fn check_label(name: &str, value: &str) -> Result<(), &'static str> {
 
 /// The warning for an unknown value that imports and seed files accept, because release 0.3.0 stored it. That release
 /// checked only [`GROUP_ORDER_LABEL`].
-#[doc(hidden)]
 pub fn label_warning(name: &str, value: &str) -> Option<String> {
     let expected = check_label(name, value).err()?;
     (name != GROUP_ORDER_LABEL).then(|| {

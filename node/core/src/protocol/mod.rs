@@ -10,5 +10,4 @@ pub mod body;
 
 pub mod login_text;
 
-#[doc(hidden)]
 pub mod stream_position;

@@ -73,7 +73,6 @@ pub enum CloseReason {
     /// The rules no longer allow a shared subscription of a persistent session. From feature level 8 on.
     GroupSuspended,
     /// The reader of a stream would have missed a message. From feature level 9 on.
-    #[doc(hidden)]
     StreamGap,
 }
 

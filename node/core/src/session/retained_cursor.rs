@@ -35,10 +35,8 @@ pub struct Cursor {
     /// There if it is [`TopicForm::Alias`].
     pub through: Option<FilterAliases>,
     /// Topics whose values are still on their way as live messages, behind older ones.
-    #[doc(hidden)]
     pub skipped: Option<Arc<BTreeSet<String>>>,
     /// Of a persistent session's queue, only messages up to this one may overtake it.
-    #[doc(hidden)]
     pub last_message: u64,
 }
 

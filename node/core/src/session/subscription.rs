@@ -61,7 +61,6 @@ pub struct PendingFilter {
     /// Of a shared subscription. Its messages come from the group, so the two lists above are empty.
     pub group: Option<Arc<GroupName>>,
     /// Of a subscription to a stream, the number of its reader. The two lists are empty then too.
-    #[doc(hidden)]
     pub reader: Option<u64>,
     /// Its place in the SUBACK.
     pub at: usize,

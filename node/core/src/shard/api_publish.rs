@@ -67,7 +67,6 @@ impl Shard {
 
     /// Answers as [`Self::handle_submission`] would if it refuses the message, but publishes nothing. Returns whether the message
     /// takes the log.
-    #[doc(hidden)]
     pub fn check_submission(&mut self, now: Moment, number: u64, submission: &Submission) -> bool {
         let checked = self.submit(now, (number, Stage::Check), submission);
         checked.unwrap_or_else(|why| {
@@ -82,7 +81,6 @@ impl Shard {
     ///
     /// # Errors
     /// Nothing was sent, and no answer follows. The other path is [`ApiPublishError::Overloaded`].
-    #[doc(hidden)]
     pub fn submit_in_batch(
         &mut self,
         now: Moment,

@@ -39,7 +39,6 @@ pub enum ClientActivity {
         filters: Vec<String>,
     },
     /// The first filter of a SUBSCRIBE that was refused neither for a permission nor at the limit of subscriptions.
-    #[doc(hidden)]
     FilterUnusable {
         slot: u32,
         /// As the client wrote it.
@@ -96,13 +95,10 @@ pub enum ClientActivity {
     },
     /// The connection of a device has ended. A monitoring message that is published before the round ends precedes those of its
     /// next connection.
-    #[doc(hidden)]
     Releasing { slot: u32 },
     /// It has its first stream reader, which would fill any buffer of its socket ahead of live messages.
-    #[doc(hidden)]
     ReadsStream { slot: u32 },
     /// A stream reader waits, ends or misses messages. Its connection may be gone by now.
-    #[doc(hidden)]
     StreamNotice {
         /// With the filter as the client wrote it.
         reader: Box<(SessionKey, TopicFilter)>,

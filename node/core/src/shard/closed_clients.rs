@@ -21,7 +21,6 @@ const SHUTDOWN_WAIT: Duration = Duration::from_secs(1);
 
 impl Shard {
     /// Limits each further pause of a client that has closed.
-    #[doc(hidden)]
     pub fn hurry_closed_client(&mut self, now: Moment, slot: u32) {
         if let Some(connection) = self.connections.get_mut(slot)
             && !connection.has(Flag::Hurried)

@@ -49,7 +49,6 @@ pub struct Counters {
     /// Gauge: bytes that wait for clients which do not read, see [`crate::limits::Limits::unread_bytes`].
     pub unread_bytes: u64,
     /// Gauge: subscriptions to streams.
-    #[doc(hidden)]
     pub stream_readers: u64,
 }
 

@@ -24,7 +24,6 @@ impl Shard {
     }
 
     /// For a driver that can tell how many bytes are still on their way to a client.
-    #[doc(hidden)]
     pub fn handle_tick_with_sockets(&mut self, now: Moment, unsent: UnsentBytes<'_>) {
         // The first tick after the pause treats it as a suspension.
         if self.is_paused(now) {

@@ -96,7 +96,6 @@ impl Shard {
     }
 
     /// Whether a parked message has ever had to overtake a queue.
-    #[doc(hidden)]
     pub fn has_parking_overflowed(&self) -> bool {
         self.schedule.parked_messages.overflows > 0
     }

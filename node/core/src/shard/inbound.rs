@@ -22,7 +22,6 @@ pub enum InboundAction {
 
 impl InboundAction {
     /// The text of [`Self::Wait`] at a rate limit.
-    #[doc(hidden)]
     pub const OVER_QUOTA: &str =
         "the limit of messages or bytes per second is reached; raise it or publish less";
 }

@@ -37,7 +37,6 @@ impl Shard {
 
     /// The same for a client with a PUBLISH behind its CONNECT, which has not given its login up. Also used by a drain,
     /// which must not abandon a pending claim.
-    #[doc(hidden)]
     pub fn handle_publisher_closed(&mut self, now: Moment, slot: u32) {
         if let Some(connection) = self.connections.get_mut(slot) {
             connection.set(Flag::PeerClosed, true);

@@ -84,7 +84,6 @@ impl Shard {
     ///
     /// # Errors
     /// As [`Self::handle_login`].
-    #[doc(hidden)]
     pub fn handle_granted_login(
         &mut self,
         now: Moment,
@@ -188,7 +187,6 @@ impl Shard {
     }
 
     /// Whether a connection waits for its session.
-    #[doc(hidden)]
     pub fn is_claiming(&self, slot: u32) -> bool {
         self.connections
             .get(slot)

@@ -139,7 +139,6 @@ use crate::{
 };
 
 pub use api_publish::ApiPublishError;
-#[doc(hidden)]
 pub use appends::Original;
 pub use client_activity::ClientActivity;
 pub use close_reasons::connect_refusal;
@@ -153,7 +152,6 @@ pub use protocol_violation::ProtocolViolation;
 pub use publish_quota::{Buckets, Quota, Rates, Scope};
 
 pub use publisher_acks::PublishMark;
-#[doc(hidden)]
 pub use streams::NodeReaders;
 pub use submission::{Bridged, Submission};
 pub use tap::MessageTap;
@@ -293,7 +291,6 @@ impl Shard {
     }
 
     /// Whether the shard keeps its clients without a lease. The driver then reads none of them, and their deadlines wait.
-    #[doc(hidden)]
     #[inline]
     pub fn is_paused(&self, now: Moment) -> bool {
         self.cluster.is_paused(now)

@@ -98,7 +98,6 @@ impl Shard {
     }
 
     /// Handles that bytes of an incomplete packet have arrived. Its client cannot send a PINGREQ inside it.
-    #[doc(hidden)]
     pub fn handle_partial_input(&mut self, now: Moment, slot: u32) {
         if let Some(connection) = self
             .connections

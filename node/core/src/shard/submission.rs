@@ -39,10 +39,8 @@ pub struct Bridged {
     /// Groups and integrations have it from an earlier attempt. Set by [`Submission::handle_refusal`].
     pub is_spooled: bool,
     /// It has QoS 2, and must be confirmed.
-    #[doc(hidden)]
     pub is_exactly_once: bool,
     /// Of a republished message.
-    #[doc(hidden)]
     pub original: Option<Arc<Original>>,
 }
 

@@ -9,12 +9,10 @@ pub mod spools;
 
 pub mod integrations;
 
-#[doc(hidden)]
 pub mod streams;
 
 pub mod catalog;
 
-#[doc(hidden)]
 pub mod config_file;
 
 pub mod interest;

@@ -35,7 +35,6 @@ pub enum StallCause {
     /// Under `hold`, which drops none of them.
     DeadLettersFull,
     /// A data group that stores some of its records has no quorum.
-    #[doc(hidden)]
     DataGroupUnavailable,
 }
 

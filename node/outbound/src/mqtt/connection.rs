@@ -199,12 +199,10 @@ impl Connection {
         encode_pingreq(&mut self.output);
     }
 
-    #[doc(hidden)]
     pub fn awaits_ping_response(&self) -> bool {
         self.pings > 0
     }
 
-    #[doc(hidden)]
     pub fn unsent_bytes(&self) -> usize {
         self.output.len() - self.written
     }

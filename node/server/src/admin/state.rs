@@ -44,7 +44,6 @@ impl ProbeState {
         self.in_final_delay.store(is_in, Ordering::Relaxed);
     }
 
-    #[doc(hidden)]
     pub fn set_blocks_update(&self, blocks: bool) {
         self.blocks_update.store(blocks, Ordering::Relaxed);
     }

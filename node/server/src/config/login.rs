@@ -39,7 +39,6 @@ pub struct Login {
     pub remember_passwords: bool,
     /// Also send other nodes an HMAC of each verified password, and keep theirs in memory. A failover is then faster, but the
     /// memory of a node allows fast guesses. Needs `login.remember_passwords`. Default: true.
-    #[doc(hidden)]
     pub share_password_hmacs: bool,
     /// Accept MQTT 5 clients. If false they get CONNACK 1, on which many clients fall back to MQTT 3.1.1. Default: true.
     pub mqtt5: bool,

@@ -43,7 +43,6 @@ pub use model::{
     ProxyProtocol, ServerCertificate, Timing, Tls,
 };
 pub use network::{BadNetwork, Network};
-#[doc(hidden)]
 pub use oidc::Oidc;
 pub use seed::Seed;
 pub use source::{load, parse};

@@ -50,7 +50,6 @@ pub struct Config {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api: Option<Api>,
     /// [Single sign-on](../operate/single-sign-on.md) to the console; disabled without this section.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oidc: Option<Oidc>,
     /// Clustering; without this section the node is a single-node cluster.
@@ -107,7 +106,6 @@ pub struct Node {
     #[schemars(range(max = ShardId::MAX))]
     pub shards: u8,
     /// Allow core dumps, as far as the system's limit does. They contain keys, payloads and HMACs of passwords. Default: false.
-    #[doc(hidden)]
     #[serde(default)]
     pub core_dumps: bool,
 }

@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use super::{Error, error::rule};
 
 /// `[oidc]`
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Oidc {

@@ -3,7 +3,6 @@
 //! The core's [`mainstay_core::forwarding::Forwarder`] decides what is sent, and `mainstay_targets` has the sockets.
 
 pub mod metrics;
-#[doc(hidden)]
 pub mod stream_metrics;
 
 mod inbound;

@@ -53,11 +53,9 @@ pub const PER_STREAM: [StreamMetric; 5] = [
 ];
 
 /// The labels of [`PER_READER`].
-#[doc(hidden)]
 pub const READER_LABELS: [&str; 4] = ["name", "resource", "login", "reader"];
 
 /// The gauges of a stored position, each with its help.
-#[doc(hidden)]
 pub const PER_READER: [(&str, &str); 2] = [
     (
         "mainstay_stream_reader_lag_messages",

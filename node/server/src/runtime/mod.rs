@@ -10,7 +10,6 @@ pub mod tasks;
 pub mod cgroup;
 pub mod connection_slots;
 pub mod open_files;
-#[doc(hidden)]
 pub mod overload;
 pub mod process;
 pub mod sockets;

@@ -110,11 +110,9 @@ pub enum Error {
         "--lost-group {id}: this node has a copy of that data group; omit the flag to keep its messages"
     )]
     GroupNotLost { id: u32 },
-    #[doc(hidden)]
     #[error("{0}")]
     Archive(String),
     /// It is missing, damaged, foreign, or has another key.
-    #[doc(hidden)]
     #[error("{}: {problem}", path.display())]
     BadObject { path: PathBuf, problem: String },
 }

@@ -50,7 +50,6 @@ pub struct BackupSummary {
     pub groups: u64,
     /// The backlog of these groups.
     pub spooled_messages: u64,
-    #[doc(hidden)]
     pub stream_messages: u64,
 }
 

@@ -7,7 +7,6 @@ mod scrubber;
 mod secrets_test;
 
 pub use fields::{MASK, masked, present, redact, redact_literals, redact_url};
-#[doc(hidden)]
 pub use references::literals;
 pub(crate) use references::marker;
 pub use references::{disguise_literals, has_references, references, resolve, with_placeholders};

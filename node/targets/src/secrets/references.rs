@@ -68,7 +68,6 @@ pub fn with_placeholders(target: &Target) -> Result<Target, InvalidTarget> {
 }
 
 /// Each secret that is not a reference, with the path of its field.
-#[doc(hidden)]
 pub fn literals(target: &Target) -> Vec<(&'static str, String)> {
     let mut found = Vec::new();
     for (path, secrecy, value) in fields(&mut target.clone()) {

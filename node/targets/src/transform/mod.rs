@@ -25,7 +25,6 @@ mod transformer;
 
 pub use pool::Workers;
 pub use stored::{program, with_program};
-#[doc(hidden)]
 pub use transformer::Trial;
 pub use transformer::{Transformer, TrialError};
 pub use worker::run_if_worker;

@@ -63,7 +63,6 @@ impl Transformer {
     }
 
     /// As [`Self::try_on`], with warnings.
-    #[doc(hidden)]
     pub async fn trial(&self, sample: Option<(MessageId, Message)>) -> Result<Trial, TrialError> {
         let (id, sample) = sample.unzip();
         let message = id

@@ -69,7 +69,6 @@ impl Download {
     ///
     /// # Errors
     /// Why there is no complete response, in words without secrets.
-    #[doc(hidden)]
     pub async fn send(
         &self,
         authorization: Option<String>,

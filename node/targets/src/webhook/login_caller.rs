@@ -60,7 +60,6 @@ impl HttpCaller {
     }
 
     /// As [`Self::call`]. `status` is set as soon as it arrives, so also if the body is too large or never ends.
-    #[doc(hidden)]
     pub async fn call_with_status(
         &self,
         call: &HttpCall,

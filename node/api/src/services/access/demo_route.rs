@@ -4,7 +4,6 @@
 use mainstay_core::state::catalog::{Catalog, ResourceParent, RouteKey};
 
 /// Distinguishes the demo user from one that an operator has named `demo`.
-#[doc(hidden)]
 pub const DEMO_USER_DESCRIPTION: &str = "Created by mainstay dev";
 
 /// False once the route admits anybody else, whom replacing it would lock out.

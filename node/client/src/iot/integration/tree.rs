@@ -86,7 +86,6 @@ Examples:
   mainstay integration dead-letters purge hook")]
     DeadLetters(Box<DeadLetters>),
     /// Stop the replay of a stream, or remove the status of a finished one; the backlog is kept.
-    #[doc(hidden)]
     #[command(after_help = "Example:\n  mainstay integration cancel-replay db")]
     CancelReplay(SelectedIntegration),
     /// Manage the Kafka connections through which the exports of `iot registry yds-export` deliver.

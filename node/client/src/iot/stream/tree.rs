@@ -71,7 +71,6 @@ Examples:
     )]
     Replay(Replay),
     /// Manage the positions that the cluster stores for subscriptions to $stream/STREAM@resume:NAME.
-    #[doc(hidden)]
     #[command(subcommand)]
     Reader(ReaderCommand),
 }

@@ -35,6 +35,5 @@ pub enum ControlBug {
     /// The lanes of all data groups share one limit, which a stalled group fills.
     SharedLaneLimit,
     /// A repeated SUBSCRIBE is answered without a command although a retained message matches.
-    #[doc(hidden)]
     RepeatMissesRetained,
 }

@@ -213,7 +213,6 @@ impl Control {
     }
 
     /// The highest [`Control::apply_lag`] that another node has reported recently. To be called at each renewal.
-    #[doc(hidden)]
     pub fn handle_peer_lag(&mut self, lag: Duration) {
         self.pace.handle_peer_lag(lag);
     }
@@ -225,7 +224,6 @@ impl Control {
     }
 
     /// As [`Self::handle_renewal`], but only the next input starts the confirmation, so that a batch of renewals shares one.
-    #[doc(hidden)]
     pub fn queue_renewal(&mut self, now: Moment, reply: u64, renewal: Renewal) {
         self.check_lease(now);
         let Renewal {
@@ -371,7 +369,6 @@ impl Control {
     }
 
     /// The same for the memory of any member, which also stops appends to data groups.
-    #[doc(hidden)]
     pub fn handle_memory(&mut self, full: bool) {
         self.memory_full = full;
     }

@@ -81,7 +81,6 @@ use std::{
 };
 
 pub use control_bug::ControlBug;
-#[doc(hidden)]
 pub use fence_cause::FenceCause;
 pub use output::{GroupProposal, LinkState, Output, Renewal};
 pub use stores::GroupLeadership;
@@ -181,7 +180,6 @@ pub struct Control {
 impl Control {
     /// Keeps restored partitions until the data groups exist again. Merged into one before that, a spool could not be partitioned
     /// again until its backlog was consumed.
-    #[doc(hidden)]
     pub fn expect_data_groups(&mut self) {
         self.expects_data_groups = true;
     }
@@ -274,7 +272,6 @@ impl Control {
     }
 
     /// Whether the lease has expired, and the node keeps its clients while it waits for the next one.
-    #[doc(hidden)]
     pub fn is_paused(&self) -> bool {
         self.holder.has_lapsed()
     }
@@ -311,7 +308,6 @@ impl Control {
     }
 
     /// Lets the driver share the state, or take it away between two inputs.
-    #[doc(hidden)]
     pub fn state_mut(&mut self) -> &mut Arc<Replica> {
         &mut self.state
     }
@@ -342,19 +338,16 @@ impl Control {
 
     /// How long the oldest committed entry has waited for this node and its shards; zero unless it serves. The caller passes
     /// it to [`Self::handle_peer_lag`] on the other nodes.
-    #[doc(hidden)]
     pub fn apply_lag(&self) -> Duration {
         self.pace.lag()
     }
 
     /// Whether this node proposes far less than it could, because it or a peer applies too slowly.
-    #[doc(hidden)]
     pub fn is_overloaded(&self) -> bool {
         self.pace.is_overloaded()
     }
 
     /// Whether publishers have had to wait long for the log since the last call.
-    #[doc(hidden)]
     pub fn take_slow_log(&mut self) -> bool {
         match &mut self.node_state {
             NodeState::Running(running) => std::mem::take(&mut running.credit_requests.is_log_slow),
@@ -363,13 +356,11 @@ impl Control {
     }
 
     /// Why this node has closed all its clients, once for each time.
-    #[doc(hidden)]
     pub fn take_fence_cause(&mut self) -> Option<FenceCause> {
         self.fence_cause.take()
     }
 
     /// For the simulation: releases and ends of interest are proposed one at a time, as they wait under overload.
-    #[doc(hidden)]
     pub fn pace_cleanups_singly(&mut self) {
         self.pace.max_cleanups = 1;
     }

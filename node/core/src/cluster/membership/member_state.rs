@@ -26,10 +26,8 @@ pub struct MemberState {
     pub departs: bool,
     /// Its zone, if that is known. The voters of every log are spread over zones.
     pub zone: Option<String>,
-    #[doc(hidden)]
     pub is_disk_low: bool,
     /// For how long it has stored nothing although it responds: its disk is full, or the leader of its data group cannot reach it.
-    #[doc(hidden)]
     pub failing: Duration,
 }
 

@@ -15,7 +15,6 @@ mod placement_test;
 #[cfg(test)]
 mod plan_test;
 
-#[doc(hidden)]
 pub use logs::LogVoters;
 pub use member_state::{ANSWERS_WITHIN, MemberState, Policy, has_number, ordinal};
 pub use placement::{GroupCount, Placement};

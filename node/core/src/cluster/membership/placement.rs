@@ -90,7 +90,6 @@ impl<'a> Placement<'a> {
     }
 
     /// The same for an evacuation, which waits for the successor of a dead member too.
-    #[doc(hidden)]
     pub fn evacuation_objection(&self, node: NodeId) -> Option<String> {
         let why = self.objection(node, true)?;
         Some(match self.removal_objection(node) {

@@ -57,7 +57,6 @@ pub(in crate::shard) struct Origin<'a> {
 }
 
 /// What a republished message keeps of its original in groups and integrations.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Original {
     /// Hashed.

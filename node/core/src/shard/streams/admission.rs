@@ -14,7 +14,6 @@ use crate::{
 const RESERVED_READERS: usize = 4;
 
 /// The stream readers of all shards of a node. A clone shares them.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct NodeReaders(Arc<Mutex<BTreeMap<Scope, usize>>>);
 

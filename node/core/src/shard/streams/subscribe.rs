@@ -91,7 +91,6 @@ impl From<UnreadableFilter> for StreamRefusal {
 
 impl Shard {
     /// Counts stream readers together with the other shards of the node. To be called before the first connection.
-    #[doc(hidden)]
     pub fn share_stream_readers(&mut self, readers: NodeReaders) {
         self.streams.node = readers;
     }

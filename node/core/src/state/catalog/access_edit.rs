@@ -116,7 +116,6 @@ pub enum AccessEdit {
         password: Option<Password>,
     },
     /// As [`Self::Enroll`], for a user whose sessions have their own attributes: it closes none of them. From feature level 9 on.
-    #[doc(hidden)]
     EnrollSession {
         space: SpaceId,
         issuer: ResourceId,

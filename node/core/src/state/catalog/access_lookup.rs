@@ -39,7 +39,6 @@ impl Catalog {
 
     /// Whether a login was renamed in a later catalog, or has another hash under the same password ID. A credential
     /// that was checked against this catalog reveals neither.
-    #[doc(hidden)]
     pub fn is_login_replaced_in(&self, later: &Self, id: &ResourceId) -> bool {
         let Some(((_, old), (_, new))) = self.login(id).zip(later.login(id)) else {
             return false;

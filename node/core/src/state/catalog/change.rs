@@ -106,7 +106,6 @@ pub enum Edit {
     /// From feature level 8 on. Stale if the node would apply an outdated copy.
     ReportFile(Box<FileReport>),
     /// From feature level 9 on.
-    #[doc(hidden)]
     Stream(Box<StreamEdit>),
 }
 

@@ -64,12 +64,10 @@ impl FileVersions {
     }
 
     /// Whether no version has been applied since the cluster was restored.
-    #[doc(hidden)]
     pub fn is_restored(&self) -> bool {
         self.applied == Some(RESTORED)
     }
 
-    #[doc(hidden)]
     pub fn applied(&self) -> Option<FileDigests> {
         self.applied.filter(|_| !self.is_restored())
     }

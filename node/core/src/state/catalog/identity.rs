@@ -61,7 +61,6 @@ impl Identity {
         after
     }
 
-    #[doc(hidden)]
     pub fn has_attributes(&self, attributes: &BTreeMap<Arc<str>, Arc<str>>) -> bool {
         let own = &self.settings.attributes;
         attributes

@@ -25,7 +25,6 @@ impl Catalog {
     }
 
     /// The name of a user, device, registry or broker for people, or else its ID.
-    #[doc(hidden)]
     pub fn display_login<'a>(&'a self, id: &'a ResourceId) -> &'a str {
         let name = self
             .login_name(id)

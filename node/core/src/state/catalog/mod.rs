@@ -67,9 +67,7 @@ pub use rule::{
     PlaceholderValues, Rule, RuleAction, RuleFilter, RuleFilterError, is_attribute_name,
 };
 pub(crate) use rule_condition::PacketFlags;
-#[doc(hidden)]
 pub use rule_condition::RuleCondition;
-#[doc(hidden)]
 pub use session_grant::SessionGrant;
 pub use tokens::{Grant, Role, ServiceAccount, Token, TokenHash, TokenParent, Tokens};
 pub use topic_form::TopicForm;

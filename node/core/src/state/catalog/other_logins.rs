@@ -11,7 +11,6 @@ const MAX_EXAMINED: usize = 16;
 impl Catalog {
     /// Whether anybody but `principal` can log in to its space: the registry or broker itself, a user, a device, or an
     /// identity that an issuer may still create. Apply depends on the result, so a change needs a feature level.
-    #[doc(hidden)]
     pub fn has_other_login(&self, principal: &Principal) -> bool {
         let space = principal.space;
         let mut issuers = self.issuers(&space);

@@ -83,7 +83,6 @@ impl Permissions {
         self.client_id.clone_from(client_id);
     }
 
-    #[doc(hidden)]
     pub fn set_grant(&mut self, grant: Option<&Arc<SessionGrant>>) {
         let own = &self.identity.settings.attributes;
         let is_merged = |grant: &&Arc<SessionGrant>| {

@@ -151,19 +151,16 @@ impl From<RuleFilter> for Arc<str> {
 }
 
 impl Rule {
-    #[doc(hidden)]
     #[must_use]
     pub fn with_condition(mut self, condition: RuleCondition) -> Self {
         self.filter.condition = condition;
         self
     }
 
-    #[doc(hidden)]
     pub fn has_condition(&self) -> bool {
         self.filter.condition != RuleCondition::default()
     }
 
-    #[doc(hidden)]
     pub fn condition(&self) -> RuleCondition {
         self.filter.condition
     }

@@ -48,7 +48,6 @@ impl SessionGrant {
         self.rules.is_some() || self.replaces_attributes
     }
 
-    #[doc(hidden)]
     pub fn attributes(&self) -> &BTreeMap<Arc<str>, Arc<str>> {
         &self.attributes
     }

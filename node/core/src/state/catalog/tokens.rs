@@ -42,7 +42,6 @@ pub enum Role {
     /// Read resources and connection logs, as a viewer.
     Operator,
     /// Create, follow and confirm backups. From feature level 10 on.
-    #[doc(hidden)]
     Backup,
 }
 

@@ -42,11 +42,9 @@ pub enum FileCommand {
         object: ObjectKey,
     },
     /// Begins a run of any file; stale while another one holds the lock. These two need feature level 10.
-    #[doc(hidden)]
     Lock {
         run: ResourceId,
     },
-    #[doc(hidden)]
     Unlock {
         run: ResourceId,
     },

@@ -81,7 +81,6 @@ pub struct RemotePartition {
 }
 
 /// Where a recovered group comes from. Stored by the position of its fields.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupOrigin {
     /// Its former IDs. Their replicas are kept until it has a second copy.
@@ -100,11 +99,8 @@ pub enum Record {
     Layout(SpoolId, Layout),
     Partition(PartitionId, RemotePartition),
     Switch(Arc<Switch>),
-    #[doc(hidden)]
     RemainingKeys(PartitionId, Arc<BTreeSet<u64>>),
-    #[doc(hidden)]
     LocalHealth(PartitionId, Health),
-    #[doc(hidden)]
     Origin(DataGroupId, GroupOrigin),
 }
 
@@ -147,13 +143,11 @@ impl DataGroups {
     }
 
     /// The IDs that a recovered group had, while their replicas are kept.
-    #[doc(hidden)]
     pub fn former_ids(&self, id: DataGroupId) -> &[DataGroupId] {
         self.origins.get(&id).map_or(&[], |origin| &origin.former)
     }
 
     /// `None` unless the group is being recovered, and has not reported yet.
-    #[doc(hidden)]
     pub fn origin_of(&self, id: DataGroupId) -> Option<&GroupOrigin> {
         let origin = self.origins.get(&id)?;
         self.get(id)?
@@ -191,7 +185,6 @@ impl DataGroups {
     }
 
     /// Of a partition's forwarder; `None` if that is the health of its integration.
-    #[doc(hidden)]
     pub fn health_of(&self, id: PartitionId) -> Option<&Health> {
         let remote = self.partition(id).map(|remote| &remote.health);
         remote.or_else(|| self.local_health.get(&id))

@@ -33,10 +33,8 @@ pub enum DataGroupEdit {
     ConfirmSwitch(LogPosition),
     CancelSwitch(LogPosition),
     /// From feature level 9 on, as all that follow.
-    #[doc(hidden)]
     RemainingKeys(RemainingKeys),
     /// A group without a quorum continues under a new ID, on one node, from that node's replica of `source` or else empty.
-    #[doc(hidden)]
     Recover {
         group: DataGroupId,
         node: NodeId,

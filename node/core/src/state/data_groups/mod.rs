@@ -18,7 +18,6 @@ mod replicas;
 mod report;
 mod store;
 
-#[doc(hidden)]
 pub use data_groups::GroupOrigin;
 pub use data_groups::{DataGroup, DataGroups, Record, RemotePartition};
 pub use edit::DataGroupEdit;
@@ -26,7 +25,6 @@ pub use layout::{Layout, Switch};
 pub use loss::{Loss, LossCause};
 pub use relay::{PartitionPolicy, Relay, Relayed};
 pub(crate) use remaining_keys::KeyReports;
-#[doc(hidden)]
 pub use remaining_keys::{RemainingKeys, SwitchRole};
 pub use replicas::{DataGroupId, GroupMembers, GroupReplica, ReplicaEdit, ReplicaId, Replicas};
 pub use report::{PartitionStatus, StoreDrops, StoreReport};

@@ -41,7 +41,6 @@ pub enum Relayed {
     /// The marker at this index of the metadata log. It ends its entry, so the state after that entry is a consistent cut.
     Marker(Index),
     /// Direct entries of this incarnation are ignored from here on, unless their proposer knew of this command. From feature level 9 on.
-    #[doc(hidden)]
     Fence(Incarnation),
 }
 

@@ -64,7 +64,6 @@ impl StoreDrops {
 
 impl PartitionStatus {
     /// How many of the reported backlog an older copy of the partition lacks. Records that came after the report are unknown.
-    #[doc(hidden)]
     pub fn missing_in(&self, copy: Option<&Self>) -> u64 {
         self.appended()
             .saturating_sub(copy.map_or(0, Self::appended))
@@ -72,7 +71,6 @@ impl PartitionStatus {
     }
 
     /// How many records of an older copy's backlog are reported as done. It is not known which, unless they are all.
-    #[doc(hidden)]
     pub fn done_in(&self, copy: &Self) -> u64 {
         (self.completed + self.dropped)
             .saturating_sub(copy.completed + copy.dropped)
@@ -81,7 +79,6 @@ impl PartitionStatus {
 
     /// Whether every record of a copy is reported as done, so that a recovery does not deliver them again. Both must
     /// be of a group with the same ID.
-    #[doc(hidden)]
     pub fn supersedes(&self, copy: &Self) -> bool {
         self.backlog.messages == 0 && copy.appended() <= self.appended()
     }

@@ -23,7 +23,6 @@ pub struct Store {
     pub sequences: OrdMap<Incarnation, u64>,
     pub partitions: OrdMap<PartitionId, StoredPartition>,
     /// The offset of the last [`super::Relayed::Fence`] of each running incarnation.
-    #[doc(hidden)]
     pub fences: OrdMap<Incarnation, u64>,
 }
 
@@ -47,7 +46,6 @@ pub enum StoreRecord {
     },
     Sequence(Incarnation, u64),
     Partition(PartitionId, StoredPartition),
-    #[doc(hidden)]
     Fence(Incarnation, u64),
 }
 

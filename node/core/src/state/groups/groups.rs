@@ -104,7 +104,6 @@ impl Groups {
     }
 
     /// The kinds of login that each have a group with this name.
-    #[doc(hidden)]
     pub fn kinds_named(&self, space: &SpaceId, name: &GroupName) -> Vec<LoginKind> {
         let mut kinds = vec![LoginKind::Backend, LoginKind::Device, LoginKind::Anonymous];
         kinds.retain(|kind| self.named_for(*kind, space, name).is_some());

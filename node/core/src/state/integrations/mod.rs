@@ -19,7 +19,6 @@ pub use edit::IntegrationEdit;
 pub use event::{ClientPeer, ConnectionChange, ConnectionEvent, DisconnectReason};
 pub use integration::{EncodedTarget, Integration, IntegrationSettings, StreamConnection};
 pub use integrations::{IntegrationRoutes, Integrations, Record};
-#[doc(hidden)]
 pub use provenance::Provenance;
 pub use record::{Failure, IntegrationRecord, MessageId};
 pub use status::{ForwardingReport, Health, IntegrationStatus};

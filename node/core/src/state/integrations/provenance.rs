@@ -13,7 +13,6 @@ const OF_APPLY: u64 = 1 << 62;
 const COUNT_BITS: u32 = 48;
 
 /// From feature level 9 on. Stored by the position of its fields.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Provenance {
     /// Takes the place of the offset in event IDs. It is unique among messages with the same time.

@@ -44,11 +44,9 @@ pub struct IntegrationRecord<'a> {
     #[serde(borrow)]
     pub failure: Option<Failure<'a>>,
     /// Takes the place of the hash of the [key](Self::key).
-    #[doc(hidden)]
     #[serde(skip)]
     pub assigned_key: Option<u64>,
     /// If a stream keeps the message.
-    #[doc(hidden)]
     #[serde(skip)]
     pub provenance: Option<Provenance>,
 }
@@ -113,14 +111,12 @@ impl<'a> IntegrationRecord<'a> {
     }
 
     /// The number by which the message is identified, in place of its present `offset`, once it has moved between spools.
-    #[doc(hidden)]
     pub fn serial(&self, offset: u64) -> u64 {
         let first = self.failure.map_or(offset, |failure| failure.offset);
         self.provenance.map_or(first, |origin| origin.serial)
     }
 
     /// The replay of a stream that has put it into a backlog, if any.
-    #[doc(hidden)]
     pub fn replay(&self) -> Option<LogPosition> {
         self.provenance?.replay
     }

@@ -26,7 +26,6 @@ const HAS_KEY: u16 = 1 << 7;
 const HAS_BRIDGE: u16 = 1 << 8;
 const IS_REPUBLISHED: u16 = 1 << 9;
 
-#[doc(hidden)]
 impl<'a> IntegrationRecord<'a> {
     /// Encodes it in the format of `spool`, which is a stream or belongs to an integration.
     pub fn encode_for(&self, spool: SpoolId, out: &mut Vec<u8>) {

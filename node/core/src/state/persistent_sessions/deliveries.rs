@@ -20,7 +20,6 @@ const MAX_QUEUED_LIVE: usize = 1_000;
 
 impl PersistentSessions {
     /// The first message of a queue, if a connection has ended or a later message was acknowledged since it was sent.
-    #[doc(hidden)]
     pub fn unacknowledged(&self, number: SessionNumber) -> Option<Unacknowledged> {
         let oldest = self.deliveries.get(&number)?.oldest?;
         (Some(oldest.position) == self.first_unacked(number)).then_some(oldest)

@@ -17,7 +17,6 @@ use crate::{
 };
 
 /// Stored by the position of its fields, as the types in it.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliveryState {
     pub(super) packet_ids: PacketIds,
@@ -31,7 +30,6 @@ pub struct DeliveryState {
 }
 
 /// The first message of a queue, which was sent and is not acknowledged.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unacknowledged {
     pub position: u64,

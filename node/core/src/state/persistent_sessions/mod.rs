@@ -38,7 +38,6 @@ mod sessions_test;
 pub use backlog::Backlog;
 pub use changed_limits::LimitBatch;
 pub(crate) use delivery_state::RetainedScan;
-#[doc(hidden)]
 pub use delivery_state::{DeliveryState, Unacknowledged};
 pub use enqueue::ReceivingSession;
 pub use entry::QueueEntry;

@@ -74,7 +74,6 @@ pub enum Record {
         metadata: Arc<Metadata>,
     },
     /// Follows all sessions. From feature level 10 on.
-    #[doc(hidden)]
     Delivery(SessionNumber, Arc<DeliveryState>),
 }
 

@@ -31,6 +31,5 @@ pub enum ApplyBug {
     /// Wills and events go to another partition than the messages of their key.
     WrongPartition,
     /// A data group stores the messages of an ended connection whenever they arrive.
-    #[doc(hidden)]
     FenceOmitted,
 }

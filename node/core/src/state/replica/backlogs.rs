@@ -64,14 +64,12 @@ impl Replica {
         remote.fold(self.spools.backlog(), SpoolBacklog::plus)
     }
 
-    #[doc(hidden)]
     pub fn stream_messages(&self) -> u64 {
         let streams = self.streams.iter();
         streams.map(|one| self.backlog(one.spool).messages).sum()
     }
 
     /// The stored positions of a stream that are furthest behind, in that order.
-    #[doc(hidden)]
     pub fn stream_readers(
         &self,
         stream: &Stream,
@@ -118,7 +116,6 @@ impl Replica {
     }
 
     /// Those of the former generation, and those of the current one once it is known which keys must wait there.
-    #[doc(hidden)]
     pub fn consumed_partitions(&self, spool: SpoolId) -> impl Iterator<Item = PartitionId> + use<> {
         let layout = self.data_groups.layout(spool);
         let is_known = self
@@ -130,7 +127,6 @@ impl Replica {
     }
 
     /// The keys that wait in a partition, because the former generation has records of them.
-    #[doc(hidden)]
     pub fn blocked_keys(&self, id: PartitionId) -> Vec<Arc<BTreeSet<u64>>> {
         let earlier = self
             .unfinished_partitions(id.spool)
@@ -158,7 +154,6 @@ impl Replica {
     }
 
     /// A data group without a quorum that has records of a spool.
-    #[doc(hidden)]
     pub fn unavailable_group_of(&self, spool: SpoolId) -> Option<&DataGroup> {
         let waits = |id: &PartitionId| {
             self.partition_backlog(*id)

@@ -215,39 +215,30 @@ pub enum Command {
         epoch: Epoch,
     },
     /// From feature level 9 on, as all that follow.
-    #[doc(hidden)]
     ClaimWithGrant(Box<GrantedClaim>),
-    #[doc(hidden)]
     File(Box<FileCommand>),
     /// A backup was confirmed as stored at this time.
-    #[doc(hidden)]
     RecordBackup(WallTime),
-    #[doc(hidden)]
     ReleaseFenced(Box<FencedRelease>),
     /// Marks all these members as [`super::Departure::Evacuated`] or none, or removes that mark.
-    #[doc(hidden)]
     Evacuate {
         nodes: Vec<NodeId>,
         is_cancelled: bool,
     },
     /// From feature level 10 on, as all that follow.
-    #[doc(hidden)]
     ClaimDated(Box<DatedClaim>),
     /// Follows a late claim: later connections of its client have retained messages on these topics.
-    #[doc(hidden)]
     KeepRetained {
         epoch: Epoch,
         topics: Vec<TopicName>,
     },
     /// `ForwardedFrom`, with the ID of a replay and what became of its messages among them.
-    #[doc(hidden)]
     ForwardedWithReplay(
         PartitionId,
         Box<ForwardingReport>,
         u32,
         Box<(LogPosition, ReplayCounts)>,
     ),
-    #[doc(hidden)]
     UpdatePositions {
         at: WallTime,
         /// The node's estimate of the cluster clock.
@@ -255,12 +246,10 @@ pub enum Command {
         updates: Vec<PositionUpdate>,
     },
     /// `None` says that no follower is expected any more.
-    #[doc(hidden)]
     RecordFollower(Option<BackupFollower>),
 }
 
 /// The last confirmation of `mainstay backup follow`.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupFollower {
     /// The latest time that can be restored.
@@ -270,7 +259,6 @@ pub struct BackupFollower {
 }
 
 /// A claim that says when its CONNECT arrived. `at` and `peer` are as in [`Command::ClaimAt`].
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatedClaim {
     pub claim: Claim,
@@ -282,7 +270,6 @@ pub struct DatedClaim {
 }
 
 /// When a CONNECT reached its node.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectDate {
     /// By that node's clock.
@@ -292,7 +279,6 @@ pub struct ConnectDate {
 }
 
 /// What the proposer of a claim knows of the client's other CONNECTs.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClaimOrder {
     /// No claim below this position had a later one.
@@ -305,7 +291,6 @@ pub enum ClaimOrder {
 
 /// [`Command::ReleaseAt`] of a connection whose messages may still be on their way to a data group. Each group stores them before
 /// the will and the client's later messages, or never.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FencedRelease {
     pub key: SessionKey,
@@ -382,7 +367,6 @@ pub enum SessionUpdate {
     Forget(Vec<u64>),
     /// The message at this position, which no connection has sent, gets this packet identifier, and later ones count on from it.
     /// From feature level 10 on.
-    #[doc(hidden)]
     Renumber(u64, PacketId),
 }
 
@@ -567,7 +551,6 @@ pub struct LoggedPublish {
     pub packet_id: Option<PacketId>,
     /// If apply also stores it for groups, integrations and streams, the time of its arrival by both clocks. From feature level 10 on, and
     /// not with [`DeliveryPath::Links`].
-    #[doc(hidden)]
     pub spooled_at: Option<(WallTime, ClusterTime)>,
 }
 

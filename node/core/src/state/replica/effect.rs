@@ -86,7 +86,6 @@ pub struct Delivery {
     /// The position of the command.
     pub at: LogPosition,
     /// The number of the newest queued message, which orders this one against the queues of persistent sessions.
-    #[doc(hidden)]
     pub last_message: u64,
 }
 
@@ -189,7 +188,6 @@ pub enum Effect {
         session: SessionNumber,
     },
     /// A dated claim was accepted.
-    #[doc(hidden)]
     Claimed {
         incarnation: Incarnation,
         /// The fingerprint of its session's key.

@@ -21,7 +21,6 @@ const COUNTED_TOPICS: usize = 2_048;
 
 impl Replica {
     /// An upper bound for the messages, subscriptions, claims and releases among these commands, by the present state.
-    #[doc(hidden)]
     pub fn max_copies(&self, incarnation: Incarnation, commands: &[Command]) -> usize {
         let is_same_topic = |one: &Command, other: &Command| {
             matches!((one, other), (Command::Publish(one), Command::Publish(other))

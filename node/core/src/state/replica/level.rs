@@ -35,10 +35,8 @@ impl FeatureLevel {
     /// Everything that release 0.4.0 adds to the log, to snapshots and to the results of apply.
     pub const RELEASE_0_4: Self = Self(8);
     /// Everything that release 0.5.0 adds to the log, to snapshots and to the results of apply.
-    #[doc(hidden)]
     pub const RELEASE_0_5: Self = Self(9);
     /// Everything that release 0.6.0 adds to the log, to snapshots and to the results of apply.
-    #[doc(hidden)]
     pub const RELEASE_0_6: Self = Self(10);
     /// The newest that this build knows.
     pub const NEWEST: Self = Self::RELEASE_0_6;

@@ -86,7 +86,6 @@ mod testing;
 
 pub use apply_bug::ApplyBug;
 pub use backlogs::SwitchDelay;
-#[doc(hidden)]
 pub use command::{
     BackupFollower, ClaimOrder, ConnectDate, DatedClaim, FencedRelease, GrantedClaim,
 };

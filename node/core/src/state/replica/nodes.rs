@@ -31,7 +31,6 @@ pub enum Departure {
     /// It was removed, and is refused for good.
     Removed,
     /// It serves clients, but gets no vote or replica, also after a restart. From feature level 9 on.
-    #[doc(hidden)]
     Evacuated,
 }
 

@@ -30,7 +30,6 @@ impl Replica {
     ///
     /// # Errors
     /// [`ChunkReadError`]: a file of the stream is missing or damaged.
-    #[doc(hidden)]
     pub fn next_replay_batch(&self, spool: SpoolId) -> Result<Option<ReplayBatch>, ChunkReadError> {
         let replay = self.streams.replay(spool).filter(|one| one.is_running());
         let (Some(replay), Some(integration), Some(backlog)) = (
@@ -109,7 +108,6 @@ impl Replica {
 
     /// Whether a replay waits for an operator, because its next message could evict something as a dead letter. Reads a file if
     /// there is little room.
-    #[doc(hidden)]
     pub fn is_replay_blocked(&self, spool: SpoolId) -> bool {
         self.streams.is_replaying(spool)
             && self.dead_letter_room(spool) < AMPLE_ROOM
@@ -119,7 +117,6 @@ impl Replica {
     }
 
     /// A backlog with what its data groups have been sent since their last report.
-    #[doc(hidden)]
     pub fn backlog_with_relayed(&self, spool: SpoolId) -> SpoolBacklog {
         let mut backlog = self.backlog(spool);
         for id in self.partitions_of(spool) {

@@ -14,18 +14,15 @@ use crate::{
 
 impl Replica {
     /// Of a session, with what its login has granted. `None` unless it is of a user.
-    #[doc(hidden)]
     pub fn permissions(&self, key: &SessionKey) -> Option<Permissions> {
         self.catalog.session_permissions(key, self.grant_of(key))
     }
 
-    #[doc(hidden)]
     pub fn grant_of(&self, key: &SessionKey) -> Option<&Arc<SessionGrant>> {
         self.session_grants.get(key)
     }
 
     /// What a login service or token granted at the user's last login. `None` once no issuer can grant it again.
-    #[doc(hidden)]
     pub fn last_grant(&self, id: &ResourceId) -> Option<&Arc<SessionGrant>> {
         let grant = self.last_grants.get(id)?;
         let (user, passwords) = self.catalog.login(id)?;
@@ -38,7 +35,6 @@ impl Replica {
     }
 
     /// The first session of a user that has a grant.
-    #[doc(hidden)]
     pub fn granted_session(&self, user: &Principal) -> Option<&SessionKey> {
         let from = SessionKey::first_of(user.space, Some(*user));
         let (key, _) = self.session_grants.range(from..).next()?;
@@ -46,7 +42,6 @@ impl Replica {
     }
 
     /// Whether a user has a connection or a persistent session with another client ID.
-    #[doc(hidden)]
     pub fn has_other_session(&self, user: &Principal, client_id: &str) -> bool {
         let from = SessionKey::first_of(user.space, Some(*user));
         let connected = self.owners.iter_from(&from).map(|(key, _)| key).take(2);
@@ -119,7 +114,6 @@ impl Replica {
         }
     }
 
-    #[doc(hidden)]
     pub fn has_session(&self, key: &SessionKey) -> bool {
         self.owners.get(key).is_some()
             || self.former_owners.get(key).is_some()

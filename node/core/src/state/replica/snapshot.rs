@@ -169,7 +169,6 @@ impl Replica {
     ///
     /// # Errors
     /// The same.
-    #[doc(hidden)]
     pub fn write_backup_with(
         &self,
         writer: &mut impl io::Write,

@@ -207,23 +207,19 @@ impl Replica {
         &self.file_versions
     }
 
-    #[doc(hidden)]
     pub fn watched_file(&self) -> &WatchedFile {
         &self.watched_file
     }
 
-    #[doc(hidden)]
     pub fn managed(&self) -> &ManagedObjects {
         &self.managed
     }
 
     /// When the last backup that is known to be stored was made.
-    #[doc(hidden)]
     pub fn last_backup(&self) -> Option<WallTime> {
         self.last_backup
     }
 
-    #[doc(hidden)]
     pub fn backup_follower(&self) -> Option<super::BackupFollower> {
         self.backup_follower
     }
@@ -391,7 +387,6 @@ impl Replica {
         &self.integrations
     }
 
-    #[doc(hidden)]
     pub fn streams(&self) -> &Streams {
         &self.streams
     }

@@ -44,7 +44,6 @@ impl SpoolId {
         Self(LogPosition(self.0.0 | Self::STREAM))
     }
 
-    #[doc(hidden)]
     pub fn is_of_stream(self) -> bool {
         self.0.0 >= Self::INTEGRATION | Self::STREAM
     }
@@ -107,7 +106,6 @@ pub trait ChunkFile: fmt::Debug + Send + Sync {
     fn read(&self) -> Option<Bytes>;
 
     /// A copy of some bytes, which the caller verifies.
-    #[doc(hidden)]
     fn read_range(&self, range: Range<usize>) -> Option<Bytes> {
         self.read()?.get(range).map(Bytes::copy_from_slice)
     }
@@ -155,7 +153,6 @@ impl Chunk {
         Self { times, ..self }
     }
 
-    #[doc(hidden)]
     pub fn times(&self) -> Option<&ChunkTimes> {
         self.times.as_ref()
     }

@@ -8,7 +8,6 @@ use crate::{
 };
 
 /// Records have the time of their publisher's node, so they are not sorted by it. Stored by the position of its fields.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChunkTimes {
     pub earliest: WallTime,

@@ -24,7 +24,6 @@ mod retention;
 mod spools;
 
 pub use chunk::{Chunk, ChunkFile, ChunkInfo, ChunkReadError, PartitionId, SpoolId};
-#[doc(hidden)]
 pub use chunk_times::ChunkTimes;
 pub use eviction::{SpoolLogin, SpoolOwners};
 pub use generation::{BlockPart, Generation};

@@ -21,7 +21,6 @@ impl Segment<'_> {
 
 impl Partition {
     /// An offset before which all records are older than `time`. The first newer one is in its chunk, or among the blocks.
-    #[doc(hidden)]
     pub fn first_since(&self, time: WallTime) -> u64 {
         let mut chunks = self.chunks.iter();
         let chunk = chunks.find(|(_, one)| one.times().is_none_or(|times| times.latest >= time));
@@ -31,7 +30,6 @@ impl Partition {
     }
 
     /// Whether it has dropped a record of this time or a later one.
-    #[doc(hidden)]
     pub fn has_dropped_since(&self, time: WallTime) -> bool {
         self.dropped_until.is_some_and(|latest| latest >= time)
     }
@@ -54,7 +52,6 @@ impl Partition {
     }
 
     /// The offset from which on `count` records are pending, or else the oldest.
-    #[doc(hidden)]
     pub fn first_of_last(&self, count: u64) -> u64 {
         let (mut start, mut left) = (self.next, count);
         while left > 0

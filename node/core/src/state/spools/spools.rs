@@ -301,7 +301,6 @@ impl Spools {
     }
 
     /// How many bytes a partition can take before any limit drops or holds something.
-    #[doc(hidden)]
     pub fn room(&self, id: PartitionId) -> u64 {
         let (Some((space, partition)), limits) = (self.partitions.get(&id), self.enforced_limits())
         else {

@@ -48,7 +48,6 @@ pub enum StreamEdit {
     /// Stale unless it continues the replay exactly, so any node may propose it, and repeat it.
     ContinueReplay(ReplayBatch),
     /// `StartReplay` of a range that begins at a time. From feature level 10 on, as all that follow.
-    #[doc(hidden)]
     StartReplaySince {
         integration: ResourceId,
         stream: SpoolId,
@@ -57,7 +56,6 @@ pub enum StreamEdit {
         since: WallTime,
     },
     /// Moves the stored positions of a login with this name, or creates one. Without an offset, it deletes them.
-    #[doc(hidden)]
     SetPosition {
         stream: SpoolId,
         login: ResourceId,

@@ -15,17 +15,13 @@ mod streams;
 
 pub use edit::{ReplayBatch, StreamEdit};
 pub(in crate::state) use positions::keys_of;
-#[doc(hidden)]
 pub use positions::{
     PositionKey, PositionUpdate, ReaderLag, ReaderProgress, StoredPosition, StoredPositions,
 };
-#[doc(hidden)]
 pub use range::ScanOptions;
 pub use range::{RangeError, StreamRange};
 pub use replay::{Replay, ReplayState};
-#[doc(hidden)]
 pub use replay::{ReplayCounts, ReplayDetails};
 pub use stream::{Stream, StreamSettings};
-#[doc(hidden)]
 pub use streams::FormerStreams;
 pub use streams::{Record, Streams};

@@ -21,7 +21,6 @@ pub struct StreamRange {
     pub until: Option<WallTime>,
 }
 
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ScanOptions {
     /// Older records are skipped.
@@ -83,7 +82,6 @@ impl StreamRange {
     ///
     /// # Errors
     /// The same.
-    #[doc(hidden)]
     pub fn scan_with(
         &self,
         partition: &Partition,

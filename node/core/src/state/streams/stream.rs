@@ -67,7 +67,6 @@ impl Stream {
     }
 
     /// Whether its filters match a canonical topic.
-    #[doc(hidden)]
     pub fn keeps(&self, topic: &str) -> bool {
         self.to_route().takes(topic)
     }
@@ -84,7 +83,6 @@ impl Stream {
 
     /// Whether the cluster was restored within these offsets, which begin at `start`. The former one may have had further
     /// messages there.
-    #[doc(hidden)]
     pub fn was_restored_in(&self, start: StreamPosition, offsets: &Range<u64>) -> bool {
         self.unused.iter().any(|one| {
             // The offsets after a restore begin at its time in microseconds.

@@ -54,16 +54,11 @@ pub enum Record {
     Replay(SpoolId, Arc<Replay>),
     Deleted(SpaceId, DeletedStreams),
     /// From feature level 10 on, as all that follow.
-    #[doc(hidden)]
     Position(SpoolId, PositionKey, StoredPosition),
-    #[doc(hidden)]
     ReplayDetails(SpoolId, ReplayDetails),
-    #[doc(hidden)]
     DeferralEnd(SpoolId, ClusterTime),
-    #[doc(hidden)]
     Former(FormerStreams),
     /// The latest time of the messages that a stream has dropped.
-    #[doc(hidden)]
     DroppedUntil(SpoolId, WallTime),
 }
 
@@ -112,23 +107,19 @@ impl Streams {
         self.replays.iter().map(|(spool, replay)| (*spool, replay))
     }
 
-    #[doc(hidden)]
     pub fn replay_details(&self, backlog: SpoolId) -> Option<&ReplayDetails> {
         self.replay_details.get(&backlog)
     }
 
-    #[doc(hidden)]
     pub fn positions(&self, spool: SpoolId) -> StoredPositions {
         self.positions.get(&spool).cloned().unwrap_or_default()
     }
 
-    #[doc(hidden)]
     pub fn deferral_end(&self, spool: SpoolId) -> Option<ClusterTime> {
         self.deferral_ends.get(&spool).copied()
     }
 
     /// Changes with each deletion, and is 0 only if there was none.
-    #[doc(hidden)]
     pub fn deletions(&self) -> u64 {
         2 * self.former.deletions + u64::from(!self.deleted.is_empty())
     }

@@ -226,7 +226,6 @@ impl Driver {
     }
 
     /// Starts [`Self::run`] from this crate, so that no unoptimized code wraps each poll.
-    #[doc(hidden)]
     pub fn spawn(self) {
         let (tasks, runtime) = (self.parts.tasks.clone(), self.parts.runtime.clone());
         tasks.spawn_on(&runtime, Kind::Control, self.run());

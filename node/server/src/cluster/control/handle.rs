@@ -108,7 +108,6 @@ impl Handle {
     }
 
     /// Whether the feature level may be about to rise by itself, as in a new cluster.
-    #[doc(hidden)]
     pub fn set_level_rising(&self, is_rising: bool) {
         self.shared
             .is_level_rising
@@ -116,7 +115,6 @@ impl Handle {
     }
 
     /// Whether an API call should wait for a later state than this one, which could refuse it for its feature level.
-    #[doc(hidden)]
     pub fn awaits_level_above(&self, state: &Replica) -> bool {
         let since = &self.shared.level_awaited_since;
         state.level() < FeatureLevel::NEWEST
@@ -153,7 +151,6 @@ impl Handle {
     }
 
     /// Decides by the catalog which resources have a connection log.
-    #[doc(hidden)]
     pub fn connection_log_rule(&self) -> connection_log::Rule {
         let control = self.clone();
         Arc::new(move |id| match control.is_started() {

@@ -38,7 +38,6 @@ impl Handle {
     ///
     /// # Errors
     /// As of [`Self::remove_dead`].
-    #[doc(hidden)]
     pub async fn let_dead_leave(&self, node: NodeId) -> Result<(), RemovalError> {
         self.raft.check_removal(node, false).await?;
         self.remove(node, true).await

@@ -146,7 +146,6 @@ impl Hub {
     }
 
     /// Starts [`Self::run`] from this crate, so that no unoptimized code wraps each poll.
-    #[doc(hidden)]
     pub fn spawn(self) {
         self.tasks.clone().spawn(Kind::Links, async move {
             self.run().await;

@@ -16,7 +16,6 @@ const READ_BYTES: ByteCount = ByteCount::kib(512);
 impl RaftHandle {
     /// An index that covers all that was acknowledged before this call, and a state that has it. `None` without a quorum, or while
     /// this node lags.
-    #[doc(hidden)]
     pub fn applied_read_index(&self) -> BoxFuture<'_, Option<(Index, Arc<Replica>)>> {
         Box::pin(async {
             let index = self.shared.read_index().await?;
@@ -28,7 +27,6 @@ impl RaftHandle {
 
     /// The commands of some entries from `first` on, up to `last`, which must be committed. An entry without commands is empty.
     /// `None` if `first` has been compacted.
-    #[doc(hidden)]
     pub fn read_committed(
         &self,
         first: Index,

@@ -398,7 +398,6 @@ impl RaftHandle {
     ///
     /// # Errors
     /// If one has to stay, or if no leader responds.
-    #[doc(hidden)]
     pub async fn check_evacuation(&self, nodes: &[NodeId]) -> Result<(), RemovalError> {
         match nodes {
             [] => Ok(()),
@@ -422,7 +421,6 @@ impl RaftHandle {
     }
 
     /// Makes `cluster status` warn with this advice.
-    #[doc(hidden)]
     pub fn set_stalled_update(&self, advice: Option<String>) {
         self.membership.set_stalled_update(advice);
     }

@@ -89,7 +89,6 @@ pub use chunks::check::ChunkCheck;
 pub use consistency::{
     CheckResult, MemberResult, Verdict, VerifyError, metrics as consistency_metrics,
 };
-#[doc(hidden)]
 pub use data_groups::states::ReplicaContents;
 pub use disk::MinFree;
 pub use group_view::GroupView;
@@ -103,7 +102,6 @@ pub use missing_node::MissingNode;
 pub use node_file::{NodeFile, NodeFileError};
 pub use pod_seeds::PodSeeds;
 pub use quorum::NoQuorum;
-#[doc(hidden)]
 pub use recovery::Replay;
 pub use recovery::{
     FormerMember, Presence, Recovery, RecoveryError, Restore, RestoreError, SurvivingGroup,

@@ -118,7 +118,6 @@ impl ClusterListener {
     }
 
     /// As [`Self::with_observe`], for `PasswordCache`.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_password_cache(self, service: impl PasswordCache) -> Self {
         let service = InterceptedService::new(PasswordCacheServer::new(service), self.verify());

@@ -55,10 +55,8 @@ pub enum EnrollmentRefusal {
     Unavailable(#[from] Unavailable),
     #[error("the user or device changed during the login")]
     Changed,
-    #[doc(hidden)]
     #[error("a rule with qos or retain needs feature level 9; finish the upgrade of the cluster")]
     ConditionalRule,
-    #[doc(hidden)]
     #[error("the login name contains /, and the issuer lacks --allow-slash-in-names")]
     SlashNotAllowed,
 }

@@ -43,7 +43,6 @@ pub struct Authenticated {
     pub expires_at: Option<Moment>,
     /// See [`IssuedLogin::signers`].
     pub signers: Vec<SerialHash>,
-    #[doc(hidden)]
     pub grant: Option<Arc<mainstay_core::state::catalog::SessionGrant>>,
 }
 

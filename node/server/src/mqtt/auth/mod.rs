@@ -39,5 +39,4 @@ pub use password::{HashError, hash_password, verify_password};
 pub use pool::HashTimeout;
 pub use refusal::{LoginRefusal, ServiceRefusal};
 pub use remembered::KnownPasswords;
-#[doc(hidden)]
 pub use remembered::SharedPasswords;

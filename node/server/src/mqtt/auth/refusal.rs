@@ -59,7 +59,6 @@ pub enum LoginRefusal {
     #[error("too many pending password checks")]
     Busy,
     /// As `TooManyGuesses`, for a login service. A whole fleet may share the user name, so its clients have to retry: CONNACK 3.
-    #[doc(hidden)]
     #[error("too many wrong passwords for this user name from this address")]
     ServiceNotAsked,
 }

@@ -84,7 +84,6 @@ impl ServiceSettings {
     }
 
     /// The stored form has no value for true, as in the releases that lacked the setting.
-    #[doc(hidden)]
     pub fn allows_slash_in_names(&self) -> bool {
         let stored = match self {
             Self::Http(http) => http.allow_slash_in_names,

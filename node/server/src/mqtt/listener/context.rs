@@ -55,7 +55,6 @@ impl ConnectedClients {
     }
 
     /// By the replicated state, which also has the sessions of the other nodes.
-    #[doc(hidden)]
     pub fn of_node(control: &control::Handle) -> Self {
         let reader = control.clone();
         let is_connected = move |client: &SessionKey| {

@@ -70,7 +70,6 @@ pub struct Handover {
     pub login: Login,
     /// For [`mainstay_core::shard::Shard::set_signers`].
     pub signers: Vec<SerialHash>,
-    #[doc(hidden)]
     pub grant: Option<std::sync::Arc<mainstay_core::state::catalog::SessionGrant>>,
     /// MQTT that came behind the CONNECT.
     pub plain: Vec<u8>,

@@ -110,7 +110,6 @@ impl Publisher {
     ///
     /// # Errors
     /// The index of a message that is refused, and why. None was published.
-    #[doc(hidden)]
     pub async fn submit_all(
         &self,
         submissions: Arc<[Submission]>,

@@ -91,7 +91,6 @@ impl ApiServer {
     ///
     /// # Errors
     /// As of [`Self::pod_count`].
-    #[doc(hidden)]
     pub async fn rollout(&self, stateful_set: &str) -> Result<Option<Rollout>, Error> {
         let body = self.get("/apis/apps/v1", "statefulsets", stateful_set);
         let Some(update) = Update::parse(&body.await?)? else {
@@ -113,7 +112,6 @@ impl ApiServer {
     ///
     /// # Errors
     /// If its file cannot be read.
-    #[doc(hidden)]
     pub async fn namespace(&self) -> Result<String, Error> {
         self.text("namespace").await
     }

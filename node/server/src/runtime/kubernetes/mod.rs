@@ -16,5 +16,4 @@ mod api_server_test;
 pub use api_server::{ApiServer, is_pod};
 pub use error::Error;
 pub use pod_count::PodCount;
-#[doc(hidden)]
 pub use rollout::{Pod, Rollout, Update};

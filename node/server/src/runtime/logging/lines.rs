@@ -40,7 +40,6 @@ pub fn api_line() -> Option<u64> {
 }
 
 /// As [`api_line`], for requests without a valid token. Anybody can send those, so they must not hide other refusals.
-#[doc(hidden)]
 pub fn unauthenticated_line() -> Option<u64> {
     UNAUTHENTICATED.take(second())
 }

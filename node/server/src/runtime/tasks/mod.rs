@@ -16,10 +16,8 @@ pub use aligned::sleep_aligned;
 pub(crate) use blocking::block_in_place;
 pub use blocking::blocking;
 pub use kind::{Kind, OnFailure, OnStop};
-#[doc(hidden)]
 pub use priority::lower_priority;
 pub(crate) use priority::run_at_low_priority;
 pub use spawn::{Failure, Tasks};
 pub(crate) use throttling::is_renewal_late;
-#[doc(hidden)]
 pub use throttling::{ThrottledWriter, throttle_for_lease};

@@ -66,7 +66,6 @@ impl Tasks {
     }
 
     /// A clone whose [`Self::spawn`] uses another runtime.
-    #[doc(hidden)]
     pub fn with_runtime(&self, runtime: Handle) -> Self {
         Self {
             runtime,

@@ -86,7 +86,6 @@ impl ServerCertificates {
     /// # Errors
     ///
     /// As [`Self::config`].
-    #[doc(hidden)]
     pub fn without_p384(
         &self,
         config: &ServerConfig,

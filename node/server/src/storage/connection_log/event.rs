@@ -105,13 +105,11 @@ pub enum EventKind {
         reason: DisconnectCause,
     },
     /// A filter of a SUBSCRIBE was refused for a reason other than permissions or limits, such as an unknown stream.
-    #[doc(hidden)]
     FilterUnusable {
         filter: TopicText,
         reason: &'static str,
     },
     /// One of its stream readers waits, ends or misses messages.
-    #[doc(hidden)]
     StreamNotice {
         client_id: ClientIdText,
         filter: TopicText,

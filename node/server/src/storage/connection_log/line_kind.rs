@@ -24,7 +24,6 @@ pub enum LineKind {
     WillDropped,
     Throttled,
     Closed(CloseReason),
-    #[doc(hidden)]
     FilterUnusable,
 }
 

@@ -58,7 +58,6 @@ pub struct SpaceTables {
     pub issuer: Vec<RequestTable>,
     #[serde(default)]
     pub route: Vec<Route>,
-    #[doc(hidden)]
     #[serde(default)]
     pub stream: Vec<RequestTable>,
 }

@@ -28,7 +28,6 @@ use mainstay_proto::{
 };
 use tonic::{Code, Extensions, Request, Status};
 
-#[doc(hidden)]
 pub use self::deferred::resolve_deferred;
 use self::{document::Document, lock::FileLock, plan::Plan, planner::Mode};
 pub use self::{
@@ -36,7 +35,6 @@ pub use self::{
     watch::{FileWatcher, describe_metrics},
 };
 use crate::context::{api_context::ApiContext, audit, authenticated_request::AuthenticatedRequest};
-#[doc(hidden)]
 pub use crate::services::access::demo_route::DEMO_USER_DESCRIPTION;
 
 /// The leader closes a pruned integration and then deletes it, and each step may outdate a plan.
@@ -142,7 +140,6 @@ pub fn seed(context: &ApiContext, text: String) -> BoxFuture<'_, Result<Vec<Seed
 }
 
 /// As [`seed`], with the extensions of the request that asks for it.
-#[doc(hidden)]
 pub fn seed_for_request(
     context: &ApiContext,
     text: String,

@@ -21,7 +21,6 @@ const STALE: Outcome = Outcome::Refused(Refusal::Conflict(Conflict::Stale));
 
 impl Replica {
     /// As [`Self::try_change`].
-    #[doc(hidden)]
     pub fn try_file_change(
         &mut self,
         at: WallTime,
@@ -32,7 +31,6 @@ impl Replica {
     }
 
     /// For a restored state that no node runs yet. The nodes' files may be what made the restore necessary.
-    #[doc(hidden)]
     pub fn hold_watched_file(&mut self) {
         self.file_lock = None;
         if self.level >= FeatureLevel::RELEASE_0_4 {
@@ -42,26 +40,22 @@ impl Replica {
     }
 
     /// Whether a node that is up holds the lock of files.
-    #[doc(hidden)]
     pub fn is_applying_file(&self) -> bool {
         self.file_lock
             .is_some_and(|lock| self.nodes.running_slot(lock.holder).is_some())
     }
 
-    #[doc(hidden)]
     pub fn version_state(&self, copy: &FileCopy) -> VersionState {
         self.watched_file
             .state_of(copy, self.file_versions.is_restored())
     }
 
     /// `None` if the object does not exist.
-    #[doc(hidden)]
     pub fn object_values(&self, object: &ObjectKey) -> Option<ObjectValues> {
         object.values(&self.catalog, &self.integrations, &self.streams)
     }
 
     /// The values that the watched file decides; `None` if the object does not exist.
-    #[doc(hidden)]
     pub fn managed_values(&self, object: &ObjectKey) -> Option<ObjectValues> {
         let omitted = self.managed.listed.get(object).copied();
         let mut values = self.object_values(object)?;
@@ -229,7 +223,6 @@ impl Replica {
     }
 
     /// Whether the watched file deletes the object unless it lists it.
-    #[doc(hidden)]
     pub fn would_prune(&self, object: &ObjectKey) -> bool {
         let space = object.space(&self.catalog);
         space.is_some_and(|space| self.managed.pruned.contains(&space))

@@ -35,14 +35,12 @@ enum NextStep {
 
 impl Replica {
     /// Whether `FileCommand::Resolve` would change something.
-    #[doc(hidden)]
     pub fn can_resolve(&self, object: &ObjectKey) -> bool {
         let deferral = self.managed.deferred.get(object);
         deferral.is_some_and(|one| !matches!(self.next_step(object, *one), NextStep::Wait))
     }
 
     /// The messages that end with a user: those of its queues, and those of the groups that no other persistent session keeps.
-    #[doc(hidden)]
     pub fn undelivered_of(&self, user: &Principal) -> u64 {
         let sessions = &self.persistent_sessions;
         let own = sessions.sessions_of(user.space, Some(*user), usize::MAX);

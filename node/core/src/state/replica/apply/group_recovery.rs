@@ -61,7 +61,6 @@ impl Replica {
 
     /// Makes this store, which no node runs, the first state of a recovered group. It counts what it lacks as dropped, and gets the
     /// partitions, limits and nodes of `metadata`, since the relay that it has missed may be trimmed. Returns that count.
-    #[doc(hidden)]
     pub fn continue_as(&mut self, id: DataGroupId, metadata: &Self) -> u64 {
         let Some(group) = metadata.data_groups.get(id) else {
             return 0;

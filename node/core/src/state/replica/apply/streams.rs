@@ -24,7 +24,6 @@ const MIN_CHUNK_SPAN: Duration = Duration::from_millis(1_500);
 impl Replica {
     /// For a restored or recovered state that no node runs yet. The former cluster may have gone on, and its readers resume by
     /// offset, so new messages get offsets that it cannot have reached: they continue at the time in microseconds.
-    #[doc(hidden)]
     pub fn skip_stream_offsets(&mut self, now: WallTime) {
         let micros = now.0.max(0).cast_unsigned() / 1_000;
         // A margin beyond the time would give two restores of one backup the same offsets, so only a slow clock gets one.

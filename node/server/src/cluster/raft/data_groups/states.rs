@@ -63,7 +63,6 @@ enum Query {
 }
 
 /// What one replica has, with the entries that it does not know to be committed.
-#[doc(hidden)]
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReplicaContents {
     /// Term and index of its last entry. As in an election, the replica with the highest has all that the others know to be committed.
@@ -132,7 +131,6 @@ impl RaftHandle {
     ///
     /// # Errors
     /// If it has none, or does not respond.
-    #[doc(hidden)]
     pub fn replica_contents(
         &self,
         node: NodeId,

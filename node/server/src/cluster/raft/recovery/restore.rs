@@ -90,7 +90,6 @@ impl Restore {
     ///
     /// # Errors
     /// If it cannot be written.
-    #[doc(hidden)]
     pub fn store(&self, replay: &Replay<'_>) -> Result<(), RestoreError> {
         let failed = |error: raft_log::Error| RestoreError::Write(error.into());
         let folder = DiskFolder::open(&self.folder.join("snapshots")).map_err(failed)?;

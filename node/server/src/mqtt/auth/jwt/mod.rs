@@ -19,7 +19,6 @@ mod verifier;
 mod schedule_test;
 
 pub use claims::AUDIENCE_CLAIM;
-#[doc(hidden)]
 pub use id_token::{ExpectedIdToken, IdTokenError, PersonClaims};
 pub use refusal::JwtRefusal;
 pub use verifier::{JwtVerifier, is_token};

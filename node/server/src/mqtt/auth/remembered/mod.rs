@@ -80,7 +80,6 @@ impl KnownPasswords {
     }
 
     /// Whether it sends and keeps the HMACs of passwords.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_shared_hmacs(self, shares_tags: bool) -> Self {
         Self {
@@ -188,7 +187,6 @@ impl KnownPasswords {
     }
 
     /// Whether [`Self::keep`] may have something to wipe although the catalog has not changed.
-    #[doc(hidden)]
     pub fn has_unchecked(&self) -> bool {
         self.has_unchecked.load(Ordering::Relaxed)
     }

@@ -40,7 +40,6 @@ struct Version {
 
 impl KnownPasswords {
     /// Shares entries until it is dropped. A node that starts gets all of them.
-    #[doc(hidden)]
     pub async fn share(
         self: Arc<Self>,
         control: control::Handle,
@@ -119,7 +118,6 @@ fn serving_peers(control: &control::Handle) -> Vec<(Incarnation, Endpoint)> {
 }
 
 /// Takes the entries that other nodes share.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct SharedPasswords(pub Arc<KnownPasswords>);
 
