@@ -38,8 +38,10 @@ impl FeatureLevel {
     pub const RELEASE_0_5: Self = Self(9);
     /// Everything that release 0.6.0 adds to the log, to snapshots and to the results of apply.
     pub const RELEASE_0_6: Self = Self(10);
+    /// Everything that release 0.7.0 adds to the log, to snapshots and to the results of apply.
+    pub const RELEASE_0_7: Self = Self(11);
     /// The newest that this build knows.
-    pub const NEWEST: Self = Self::RELEASE_0_6;
+    pub const NEWEST: Self = Self::RELEASE_0_7;
 
     /// Whether this build can go on at this level.
     ///
@@ -64,6 +66,7 @@ impl FeatureLevel {
             8 => Some("0.4.0"),
             9 => Some("0.5.0"),
             10 => Some("0.6.0"),
+            11 => Some("0.7.0"),
             _ => None,
         }
     }
