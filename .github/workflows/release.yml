@@ -8,6 +8,10 @@ on:
 permissions:
   contents: read
 
+defaults:
+  run:
+    shell: bash
+
 env:
   RUSTUP_TOOLCHAIN: 1.100.1
 
@@ -119,7 +123,6 @@ jobs:
           subject-path: target/packages/*
       - name: Publish the image and the chart
         id: image
-        shell: bash
         working-directory: target/packages
         env:
           TOKEN: ${{ github.token }}

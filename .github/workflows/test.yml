@@ -18,6 +18,11 @@ on:
 permissions:
   contents: read
 
+defaults:
+  run:
+    # In a container, the default is sh.
+    shell: bash
+
 jobs:
   test:
     runs-on: ubuntu-24.04
@@ -52,7 +57,7 @@ jobs:
           apt-get update
           apt-get install --yes --no-install-recommends systemd iproute2
           micromamba create --yes --prefix /opt/tools --channel conda-forge "python=$(cat .python-version)" openjdk=25 maven nodejs=26
-          ln -s /opt/tools/bin/{python3,python3.14,java,javac,keytool,mvn,node,npm} /usr/local/bin
+          ln -s /opt/tools/bin/{python3,"python$(cat .python-version)",java,javac,keytool,mvn,node,npm} /usr/local/bin
       # Its key has the compiler's version and the hash of Cargo.lock. It leaves out the workspace's own crates.
       - uses: Swatinem/rust-cache@v2
         with:

@@ -105,6 +105,17 @@ def obstacles(workflows, jobs=all_jobs):
     return found
 
 
+def test_every_script_runs_in_bash():
+    """Without `shell`, GitHub uses `sh` in a container, and elsewhere a Bash that ignores failures in a pipeline."""
+    shells = {}
+    for file, workflow in load_workflows().items():
+        for name, job in workflow["jobs"].items():
+            defaults = workflow.get("defaults", {}).get("run", {}) | job.get("defaults", {}).get("run", {})
+            scripts = [defaults | step for step in job.get("steps", []) if "run" in step]
+            shells |= {(file, name, step["run"]): step.get("shell", "") for step in scripts}
+    assert shells and [step for step, shell in shells.items() if not shell.startswith("bash")] == []
+
+
 def test_a_release_needs_no_cgroup_v1_no_idle_machine_and_no_ratio_of_cpu_time():
     assert obstacles(load_workflows()) == set()
 
