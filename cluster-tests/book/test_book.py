@@ -63,6 +63,11 @@ def test_every_link_leads_to_a_file_and_an_anchor_of_the_book(book):
     assert checked > len(pages) and broken == []
 
 
+def test_no_page_or_asset_is_hidden(book):
+    """actions/upload-pages-artifact leaves out every file and directory whose name begins with a dot."""
+    assert [path.relative_to(book) for path in book.rglob(".*") if path.name != ".nojekyll"] == []
+
+
 @pytest.mark.parametrize("query", SEARCHES)
 def test_search_finds_the_page(book, found, query):
     pages = [Path(unquote(urlsplit(link).path)) for link in found[query]["links"]]
