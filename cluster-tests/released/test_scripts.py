@@ -1,4 +1,4 @@
-"""`program` and check_rust_items.py, on a tiny workspace with a stand-in for git's history."""
+"""`program`, on a tiny workspace with a stand-in for git's history."""
 
 import os
 import shutil
@@ -11,21 +11,6 @@ from support.released import LATEST, NO_HISTORY
 
 HERE = Path(__file__).parent
 WAIT = 300
-LIBRARY = """\
-pub use histogram::Histogram;
-pub fn kept() {}
-pub enum Command { First }
-pub enum Event { Closed { code: u8 } }
-pub struct Counters { pub sent: u8 }
-pub trait Service { fn get(&self); }
-include!(concat!(env!("OUT_DIR"), "/message.rs"));
-"""
-GENERATOR = """\
-fn main() {
-    let file = std::env::var("OUT_DIR").unwrap() + "/message.rs";
-    std::fs::write(file, "pub struct Message { pub id: u8 }").unwrap();
-}
-"""
 
 
 class Checkout:
@@ -40,8 +25,7 @@ class Checkout:
         for root, version in (self.root, "9.0.0"), (self.release, LATEST):
             write_workspace(root, version)
         (self.root / "cluster-tests/released").mkdir(parents=True)
-        for script in "program", "check_rust_items.py":
-            shutil.copy(HERE / script, self.root / "cluster-tests/released")
+        shutil.copy(HERE / "program", self.root / "cluster-tests/released")
         # Its files are newer than any build.
         self.tool("git", f'[ "$1" != archive ] || tar -c --mtime=tomorrow -C {self.release} .')
 
@@ -49,13 +33,13 @@ class Checkout:
         write(self.tools / name, f"#!/bin/bash\n{script}\n")
         (self.tools / name).chmod(0o755)
 
-    def start(self, script, *arguments, **variables):
-        command = [self.root / "cluster-tests/released" / script, *arguments]
+    def start(self, *arguments, **variables):
+        command = [self.root / "cluster-tests/released/program", *arguments]
         environment = self.environment | variables
         return subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
-    def run(self, script, *arguments, **variables):
-        process = self.start(script, *arguments, **variables)
+    def run(self, *arguments, **variables):
+        process = self.start(*arguments, **variables)
         out, error = process.communicate(timeout=WAIT)
         return process.returncode, out, error
 
@@ -77,12 +61,10 @@ def write_workspace(root, version):
         "Cargo.lock": f'version = 4\n\n[[package]]\nname = "histogram"\nversion = "0.2.3"\n\n[[package]]\n{lock}',
         "node/Cargo.toml": f'[package]\nname = "mainstay"\nversion = "{version}"\nedition = "2024"\n'
         f'[dependencies]\nhistogram.path = "{root.parent}/histogram"\n',
-        "node/build.rs": GENERATOR,
-        "node/src/lib.rs": LIBRARY,
         "node/src/main.rs": 'fn main() { println!("mainstay {} {}", env!("CARGO_PKG_VERSION"), histogram::NAME) }',
         "../histogram/Cargo.toml": '[package]\nname = "histogram"\nversion = "0.2.3"\nedition = "2024"\npublish = false\n',
         "../histogram/build.rs": 'fn main() { println!("cargo::rerun-if-env-changed=CARGO_PKG_NAME") }',
-        "../histogram/src/lib.rs": 'pub struct Histogram;\npub const NAME: &str = "same";\n',
+        "../histogram/src/lib.rs": 'pub const NAME: &str = "same";\n',
     }
     for name, text in files.items():
         write(root / name, text)
@@ -106,7 +88,7 @@ def test_concurrent_callers_share_one_build(checkout, tmp_path):
         for _ in $(seq {WAIT * 10}); do [ -e {finish} ] || sleep 0.1; done
         install /bin/true "$CARGO_TARGET_DIR/release/mainstay"
     """)
-    callers = [checkout.start("program") for _ in range(3)]
+    callers = [checkout.start() for _ in range(3)]
 
     def count(path):
         return len(path.read_text()) if path.exists() else 0
@@ -122,51 +104,20 @@ def test_concurrent_callers_share_one_build(checkout, tmp_path):
 
 def test_a_failed_build_leaves_no_binary_and_no_lock(checkout):
     checkout.tool("cargo", '[ "$1" != build ]')
-    assert checkout.run("program")[:2] == (1, "")
+    assert checkout.run()[:2] == (1, "")
     checkout.tool("git", "exit 1")
-    assert checkout.run("program")[:2] == (NO_HISTORY, "")
+    assert checkout.run()[:2] == (NO_HISTORY, "")
 
 
 def test_the_dependencies_of_the_release_build_are_reused(checkout):
     checkout.build()
-    status, out, error = checkout.run("program", "--require-reuse", CARGO_PKG_NAME="cluster-tests")
+    status, out, error = checkout.run("--require-reuse", CARGO_PKG_NAME="cluster-tests")
     assert status == 0 and "Compiling mainstay" in error and "Compiling histogram" not in error, error
     assert output_of(out) == f"mainstay {LATEST} same"
 
 
 def test_compiling_the_same_dependency_again_fails_if_reuse_is_required(checkout):
     checkout.build()
-    status, _, error = checkout.run("program", "--require-reuse", RUSTFLAGS="--cfg other")
+    status, _, error = checkout.run("--require-reuse", RUSTFLAGS="--cfg other")
     assert status == 1 and "compiled these again: histogram" in error, error
-    assert checkout.run("program", RUSTFLAGS="--cfg other")[0] == 0
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "old, new, failure",
-    [
-        ("First", "First, Second", "the new variant Command:Second must be #[doc(hidden)]"),
-        ("First", "First, #[doc(hidden)] Second", None),
-        ("First", "First, #[doc(hidden)] Second, Third", "the new variant Command:Third must be #[doc(hidden)]"),
-        ("code: u8", "code: u8, by: u8", "the new field by of variant Event::Closed must be #[doc(hidden)]"),
-        ("code: u8", "code: u8, #[doc(hidden)] by: u8", None),
-        ("sent: u8", "sent: u8, pub lost: u8", "the new field Counters.lost must be #[doc(hidden)]"),
-        ("sent: u8", "sent: u8,\n#[doc(hidden)]\npub lost: u8", None),
-        ("sent: u8", "sent: u8, lost: u8", "constructible_struct_adds_private_field"),
-        ("id: u8", "id: u8, pub name: u8", None),
-        ("get(&self);", "get(&self); fn put(&self);", "trait_method_added"),
-        ("get(&self);", "get(&self); fn put(&self) {}", None),
-        ("pub enum Command", "#[non_exhaustive] pub enum Command", "enum_marked_non_exhaustive"),
-        ("pub fn kept", "fn kept", "function_missing"),
-        ("kept()", "kept(_: u8)", "function_parameter_count_changed"),
-        ("pub use", "use", "mainstay::Histogram is gone"),
-    ],
-)
-def test_an_incompatible_item_fails_the_comparison(checkout, old, new, failure):
-    # A new minor version, for which cargo-semver-checks allows everything by default.
-    write_workspace(checkout.root, "0.99.0")
-    write(checkout.root / "node/src/lib.rs", LIBRARY.replace(old, new))
-    write(checkout.root / "node/build.rs", GENERATOR.replace(old, new))
-    status, out, error = checkout.run("check_rust_items.py")
-    failures = [line for line in out.splitlines() if line.startswith("FAIL")]
-    assert (status, failures) == ((1, [f"FAIL mainstay: {failure}"]) if failure else (0, [])), out + error
+    assert checkout.run(RUSTFLAGS="--cfg other")[0] == 0

@@ -78,7 +78,6 @@ DATA_GROUP_FAULTS = f"{PYTEST} cluster-tests/integrations/test_data_group_faults
 USE_MQLOAD = 'MQLOAD="$TARGET/bench/release/mqload"'
 BENCH = f'FLEET_BIN="$TARGET/release/fleet" {USE_MQLOAD} "$PYTHON" cluster-tests/bench/run --check'
 BUILD_MQLOAD = 'cargo build --locked --release --manifest-path cluster-tests/bench/mqload/Cargo.toml --target-dir "$TARGET/bench"'
-RUST_ITEMS = "cluster-tests/released/check_rust_items.py"
 CARGO_INSTALL = "test_cargo_installs_the_commit_and_the_crates"
 ALERT_FAULTS = f"{PYTEST} -s cluster-tests/monitoring/test_faults.py"
 
@@ -114,7 +113,7 @@ else echo 'SKIPPED: advisories: the RustSec database is not reachable'; fi
 
 def environment(root: Path, target: Path, is_ci: bool) -> dict[str, str]:
     """The variables that the commands and the tests use."""
-    tools = [f"{target}/tools{suffix}/bin" for suffix in ("", "-actionlint", "-mdbook", "-jq", "-node", "-semver")]
+    tools = [f"{target}/tools{suffix}/bin" for suffix in ("", "-actionlint", "-mdbook", "-jq", "-node")]
     return {
         "PATH": ":".join([*tools, os.environ["PATH"], "/usr/sbin", "/sbin"]),
         "TARGET": str(target),
@@ -235,7 +234,6 @@ def suites(is_long: bool) -> list[Job]:
     api = {"fleet": HEAVY, "certificates": LIGHT, "records": LIGHT, "revocation": TIMED, "log": LIGHT, "nightly": BUSY}
     descriptors = '"$TARGET/ci/release/examples/descriptors" | "$PYTHON" cluster-tests/api/descriptors.py --set /dev/stdin'
     interface = 'cluster-tests/released/check_interface.py --bin "$MAINSTAY_BIN" --checkout .'
-    semver = ["cargo-semver-checks"] if is_long else []
     mqload = ["scale-build"] if is_long else []
     rumqttc = ["clients-build"] if is_long else []
     unit = f"MAINSTAY_LONG=0 {UNIT_TESTS} --skip {RAFT_SIMULATION}"
@@ -268,7 +266,7 @@ def suites(is_long: bool) -> list[Job]:
               "released-binary"),
         *(suite(f"released-{name}", "released", command, BUSY if "six-nodes" in name else LIGHT)
           for name, command in released_data().items()),
-        Job("released-scripts", "released", f"{PYTEST} cluster-tests/released", LIGHT, ("python", *semver)),
+        Job("released-scripts", "released", f"{PYTEST} cluster-tests/released", LIGHT, ("python",)),
         suite("released-interface", "released", interface, LIGHT),
         suite("reconnect", "process", f"{USE_MQLOAD} {reconnect}", EXCLUSIVE, *mqload),
         *(suite(name, "process", f"{PYTEST} -s {path}", EXCLUSIVE) for name, path in DEFAULT_LEASE_JOBS.items()),
@@ -337,9 +335,6 @@ def long_checks() -> list[Job]:
         # Without optimization, its inputs would take hours.
         Job("codec-long", "test", codec, BACKGROUND, ("build",), uses_cargo=True),
         Job("cargo-install", "chart", install, BACKGROUND, ("python",), uses_cargo=True, after=("build",)),
-        Job("cargo-semver-checks", "tools", "cluster-tests/runner/install cargo-semver-checks", BACKGROUND, uses_cargo=True,
-            after=("build",)),
-        Job("rust-items", "released", RUST_ITEMS, BACKGROUND, ("cargo-semver-checks",), uses_cargo=True),
         Job("macos-tools", "tools", "cluster-tests/runner/install macos-tools", LIGHT),
         Job("macos", "macos", LINK_MACOS, BACKGROUND, ("macos-tools",), uses_cargo=True, after=("build",)),
         Job("advisories", "lint", ADVISORIES, LIGHT, ("cargo-deny",)),

@@ -12,7 +12,7 @@ TYPED = [
     f"cluster-tests/{name}"
     for name in (
         "access", "backup", "console/run.py", "devices", "differential", "groups/failover.py", "groups/member.py",
-        "integrations", "kubernetes", "monitoring", "reconnect", "released/check_rust_items.py", "runner", "soak", "support",
+        "integrations", "kubernetes", "monitoring", "reconnect", "runner", "soak", "support",
     )
 ] + ["deploy/book/build.py", "deploy/sbom"]
 TESTS = "/(test_|conftest)"

@@ -13,7 +13,7 @@ SCALE_JOBS = {"large-fleet", "large-fleet-groups", "scale-partitioned", "scale-p
 LONG_JOBS = {
     "kubernetes", "api-go", "groups-backlog-long", "integrations-faults-long", "integrations-catch-up-long", "advisories",
     "sim-plants", "monitoring-faults-long", "soak", "soak-long", "groups-backlog", "clients-build", "scale-build", *SCALE_JOBS,
-    "codec-long", "cargo-install", "rust-items", "cargo-semver-checks", "deployment", "integrations-data-group-faults",
+    "codec-long", "cargo-install", "deployment", "integrations-data-group-faults",
     "test-core", "macos", "macos-tools", "console-keycloak",
 }
 
@@ -58,7 +58,7 @@ def test_the_long_form_adds_the_long_jobs() -> None:
 
 
 def test_a_long_job_runs_when_it_is_named() -> None:
-    needs = dict.fromkeys(SCALE_JOBS, "scale-build") | {"rust-items": "cargo-semver-checks", "macos": "macos-tools"}
+    needs = dict.fromkeys(SCALE_JOBS, "scale-build") | {"macos": "macos-tools"}
     for name in LONG_JOBS:
         assert selected(name) & LONG_JOBS == {name, needs.get(name, name)}
 
