@@ -173,6 +173,7 @@ def test_a_name_with_topic_characters_logs_in_and_is_no_wildcard(broker, service
     assert code(broker, name) == (BAD_CREDENTIAL if "/" in name else 0)
 
 
+@pytest.mark.long
 def test_an_issuer_of_a_release_admits_a_slash_until_its_file_refuses_it(service, tmp_path):
     with Cluster(1, program=released_binary("0.5.0"), default_timing=True) as cluster:
         broker, file = Space(cluster), tmp_path / "plant.toml"

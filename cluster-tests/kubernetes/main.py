@@ -24,6 +24,7 @@ STARTS_FROM = {
     "data_groups": LATEST,
     "helm_3_to_4": LATEST,
     "upgrade": LATEST,
+    "upgrade_0_5": "0.5.0",
     "upgrade_0_4": "0.4.0",
     "upgrade_0_3": "0.3.0",
     "upgrade_0_2": "0.2.0",

@@ -20,12 +20,13 @@ INSTALLATION = ROOT / "node/docs/install/kubernetes.md"
 OPERATIONS = ROOT / "node/docs/operate/kubernetes-operations.md"
 DATA_GROUPS = ROOT / "node/docs/operate/data-groups.md"
 RELEASES = {
+    "0.6.0": "b2c3de269f30b7cf2085f3f31a97679c52947b76",
     "0.5.0": "a963380a547d9977a81ef8e62d58b12ca2088121",
     "0.4.0": "37d55378ac672268587278d37774952a101ca10c",
     "0.3.0": "9439034065729dd696370be97611e74b23122424",
     "0.2.0": "33f51d88db6f6696e0c8a4df8e4492b457a28d01",
 }
-LATEST = "0.5.0"
+LATEST = "0.6.0"
 # Small requests let the pods of all scenarios fit one machine.
 REGISTRY = "=localhost --set resources.requests.cpu=20m,resources.requests.memory=64Mi"
 HELM_UPGRADE = "helm upgrade mainstay ./helm/mainstay --reuse-values"
@@ -167,6 +168,10 @@ def upgrade(release: Release, old: str = LATEST) -> None:
     before = certificates(release)
     upgrade_and_roll_back(release, old)
     assert certificates(release) == before
+
+
+def upgrade_0_5(release: Release) -> None:
+    upgrade(release, "0.5.0")
 
 
 def upgrade_0_4(release: Release) -> None:
@@ -574,5 +579,6 @@ def apply(release: Release) -> None:
 
 # The longest first.
 ORDER: list[Callable[[Release], None]] = [
-    data_groups, rotation, upgrade, upgrade_0_4, upgrade_0_3, upgrade_0_2, scale, recovery, backup, memory, apply, install,
+    data_groups, rotation, upgrade, upgrade_0_5, upgrade_0_4, upgrade_0_3, upgrade_0_2,
+    scale, recovery, backup, memory, apply, install,
 ]

@@ -179,7 +179,7 @@ def builds(is_long: bool) -> list[Job]:
     def cargo(name: str, part: str, command: str, *needs: str) -> Job:
         return Job(name, part, command, BACKGROUND, needs, uses_cargo=True)
 
-    older = ["0.4.0", "0.3.0", "0.2.0", "0.1.0"] if is_long else []
+    older = ["0.5.0", "0.4.0", "0.3.0", "0.2.0", "0.1.0"] if is_long else []
     releases = "\n".join(map(RELEASED_BINARY.format, ["--require-reuse", *older]))
     tools = ["packages", "python", "npm", "actionlint", "mdbook", "jq", "syft", "seaweedfs"]
     process_build = f'{CARGO_TEST} {LIST_EXECUTABLES} --test process >"$TARGET/process-tests.json"'

@@ -208,6 +208,7 @@ def test_streams_wait_for_the_finalization_of_an_upgrade():
         assert payloads(take(history.reader("earliest"), 1)) == [b"first"]
 
 
+@pytest.mark.long
 def test_stored_positions_wait_for_the_finalization_of_an_upgrade():
     with Cluster(1, program=released_binary("0.5.0")) as cluster, Space(cluster) as broker:
         history = History(broker)

@@ -7,9 +7,9 @@ import pytest
 
 from .cluster import LONG
 
-LATEST = "0.5.0"
+LATEST = "0.6.0"
 # The short form needs only the binary of the latest release.
-VERSIONS = [LATEST, "0.4.0", "0.3.0"] if LONG else [LATEST]
+VERSIONS = [LATEST, "0.5.0", "0.4.0", "0.3.0"] if LONG else [LATEST]
 # The exit status of released/program in a shallow clone.
 NO_HISTORY = 3
 

@@ -1,7 +1,7 @@
 //! A cluster of an earlier release is upgraded node by node under load, rolled back, upgraded again and finalized, and loses
 //! nothing that was acknowledged. After that, the manual's commands lead back to the earlier release.
 //!
-//! Short: from 0.5.0; long (`MAINSTAY_LONG=1`): from every release. Until `mainstay cluster finalize` the cluster writes
+//! Short: from 0.6.0; long (`MAINSTAY_LONG=1`): from every release. Until `mainstay cluster finalize` the cluster writes
 //! only what the earlier release reads. If that knows the newest feature level, there is nothing to finalize.
 
 use std::{
@@ -60,6 +60,7 @@ impl Release {
     /// The latest release, and in the long form those before it.
     fn earlier() -> impl Iterator<Item = Self> {
         let releases = [
+            ("0.6.0", FeatureLevel::RELEASE_0_6, "version 0.6.0"),
             ("0.5.0", FeatureLevel::RELEASE_0_5, "version 0.5.0"),
             ("0.4.0", FeatureLevel::RELEASE_0_4, "version 0.4.0"),
             ("0.3.0", FeatureLevel::MQTT5, "version 0.3.0"),
