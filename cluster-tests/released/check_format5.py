@@ -46,6 +46,9 @@ def read_stream(cluster: Subject, path: str, node: int = 0) -> Json:
     """Its settings and counts; the size and age depend on the stored form and the clock."""
     found = call(cluster, "GET", path, node=node)
     counts = {key: int(found.get(key, 0)) for key in ("messages", "firstOffset", "nextOffset", "evicted")}
+    if "readers" in found:
+        readers = ({key: value for key, value in one.items() if key != "retentionPercent"} for one in found["readers"])
+        found["readers"] = sorted(readers, key=line)
     return {**{key: value for key, value in found.items() if key not in ("bytes", "age")}, **counts}
 
 
@@ -98,7 +101,7 @@ def check_stream(cluster: Subject, manifest: Json, stream: Json, report: Report,
     rows = [[*row[:4], shapes[row[4]]] for row in stream["messages"]]
     for node in range(cluster.count):
         what, got = f"{when}stream {want['name']!r} of {want['spaceId']} at n{node}", read_stream(cluster, stream["path"], node)
-        if manifest.get("restored"):
+        if cluster.is_restored:
             report.same(
                 f"{what}: offsets are skipped after a restore", got["nextOffset"] > want["nextOffset"] + SKIPPED // 2, True
             )
@@ -143,13 +146,12 @@ def check_recording(cluster: Subject, third: Json, stream: Json, report: Report,
 
 
 def check_deleted(cluster: Subject, third: Json, one: Json, report: Report, node: int) -> None:
-    """A new stream of that name continues its offsets."""
+    """A new stream of that name continues its offsets. After a restore, it may begin far ahead."""
     call(cluster, "POST", f"/spaces/{one['space']}/streams", {"name": one["name"], "mqttTopics": ["unused/#"]}, node=node)
-    report.same(
-        f"stream {one['name']!r}, added again: next offset",
-        read_stream(cluster, f"/spaces/{one['space']}/streams/{one['name']}", node)["nextOffset"],
-        one["next_offset"],
-    )
+    following = read_stream(cluster, f"/spaces/{one['space']}/streams/{one['name']}", node)["nextOffset"]
+    want = one["next_offset"]
+    is_ahead = cluster.is_restored and following > want + SKIPPED // 2
+    report.same(f"stream {one['name']!r}, added again: next offset", want if is_ahead else following, want)
 
 
 def check_killed(cluster: Subject, one: Json, report: Report) -> None:
@@ -159,7 +161,7 @@ def check_killed(cluster: Subject, one: Json, report: Report) -> None:
     report.fails("the stream that was written at the kill", wrong)
     report.same(
         "that stream: offsets are consecutive, and messages missed",
-        ([row[0] for row in rows] == list(range(len(rows))), missed),
+        ([row[0] - one.get("first", 0) for row in rows] == list(range(len(rows))), missed),
         (True, 0),
     )
 
@@ -365,7 +367,7 @@ def read_last_backup(cluster: Subject, node: int = 0) -> list[float]:
 
 def check_last_backup(cluster: Subject, manifest: Json, report: Report, when: str = "") -> None:
     """A backup has the time of the one before it."""
-    want = manifest["format_5"]["backup_before" if manifest.get("restored") else "last_backup"]
+    want = manifest["format_5"]["backup_before" if cluster.is_restored else "last_backup"]
     for node in range(cluster.count):
         happens("the time is reported", lambda node=node: read_last_backup(cluster, node) == want, 15)
         report.same(f"{when}time of the last backup at n{node}", read_last_backup(cluster, node), want)
@@ -392,7 +394,7 @@ def check_state(cluster: Subject, manifest: Json, report: Report, attempt: Calla
     attempt(check_last_backup, manifest, report, when)
     if "killed" in part:
         attempt(check_killed, part["killed"], report)
-    if "evacuated" in part and not manifest.get("restored"):
+    if "evacuated" in part and not cluster.is_restored:
         attempt(check_evacuated, part["evacuated"], report, when)
 
 

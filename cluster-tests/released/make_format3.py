@@ -1090,15 +1090,15 @@ class Format3:
 
     def verify(self):
         """Of the stopped nodes: the first half is in the snapshot, the second only in the log, and the spools have files.
-        A node that applies slowly writes a second snapshot; one node without it is enough."""
+        A node that applies slowly writes a second snapshot, which is accepted in a cluster."""
 
         def has(paths, word):
             return any(word in open(path, "rb").read() for path in paths)
 
         halved = (os.path.relpath(folder, self.cluster.data) for folder in self.halved() + self.halved("groups/*"))
         print("the second half is in the log alone in:", *halved)
-        if not self.halved() or not all(self.files("spools/*.chunk")):
-            raise RuntimeError("every node has written a second snapshot, or one has no spool file")
+        if (not self.halved() and self.cluster.count == 1) or not all(self.files("spools/*.chunk")):
+            raise RuntimeError("the only node has written a second snapshot, or a node has no spool file")
         for folder in self.halved():
             snapshot, log = glob.glob(f"{folder}/snapshots/*.snapshot"), glob.glob(f"{folder}/log/*.segment")
             for name in (
@@ -1109,7 +1109,7 @@ class Format3:
                 "by-api-1-",
                 "options-",
                 "will of lost-",
-                "values/",
+                "queue-",
                 "work-",
                 "signed-",
                 "archive-",

@@ -238,27 +238,6 @@ class Format4(Format3):
             step(h)
         super().fill(h)
 
-    def snapshot_data_groups(self):
-        """Between the halves: writes to a group that drops its oldest messages, until each replica has a new snapshot."""
-        if not self.data_groups:
-            return
-        member = self.connect(self.foreman, "ballast", clean=False, session_expiry=LONG)
-        member.subscribe("$share/ballast/ballast", 1)
-        member.disconnect()
-        publishers = [self.connect(self.foreman, f"feeder-{key}") for key in range(KEYS)]
-        earlier = self.all_snapshots()
-        for _ in range(300):
-            if all(set(own) - earlier for own in self.files("groups/*/snapshots/*.snapshot")):
-                break
-            for publisher in publishers:
-                publisher.publish("ballast", bytes(250_000))
-        else:
-            raise RuntimeError("a replica of a data group has no snapshot after 600 MB")
-        for publisher in publishers:
-            publisher.disconnect()
-        self.call("POST", f"/clients/{self.works}:deleteSession", {"clientId": "ballast"})
-        wait("the ballast is gone", lambda: not self.backlog_of(self.works, "ballast"))
-
     # -------------------------------------------------------------- groups
     def partitioned_groups(self, h):
         """In the broker, what was acknowledged has gaps, and a will is among the messages.

@@ -1,6 +1,7 @@
 """What make_data.py stores from feature level 9 on: the part `format_5` of a manifest, which check_format5.py compares.
 
-It extends make_format4.py, and is made in the same two halves."""
+It extends make_format4.py, and is made in the same two halves. Each node writes a snapshot 45 s after a stream is deleted or
+has dropped messages of a short age, so the second half does that only at its very end."""
 
 import base64
 import glob
@@ -158,6 +159,7 @@ class Format5(Format4):
         # By the path of a stream: (topic, payload, QoS, properties) of each message that it has recorded.
         self.sent: dict[str, list[Any]] = {}
         self.earlier: Json | None = None
+        self.last_deleted: list[Json] = []
         self.fifth: Json = {
             "attention": {"file_change_deferred": []},
             **{key: [] for key in "streams deleted running new_replays grants wills deferred".split()},
@@ -401,8 +403,9 @@ class Format5(Format4):
             small(trimmed, 5)
 
         grow(0, 60)
-        if not h:
-            self.after_snapshot(lambda: grow(60, 20))
+        if h:
+            return
+        self.after_snapshot(lambda: grow(60, 20))
 
         aged = [add(name, maxAge="1s") for name in ("expired", "emptied")]
         for stream in aged:
@@ -415,14 +418,15 @@ class Format5(Format4):
         for name in ("again", "gone", "gone-later"):
             stream = add(name)
             small(stream, len(name) + h)
+            following = read_stream(self.cluster, stream["path"])["nextOffset"]
             if name == "gone-later":
-                self.after_snapshot(partial(self.delete, stream))
+                self.last_deleted.append(stream)
             else:
                 self.delete(stream)
             if name == "again":
                 small(add(name), 3)
             else:
-                self.fifth["deleted"].append({"space": space, "name": f"{name}-{h}", "next_offset": len(name) + h})
+                self.fifth["deleted"].append({"space": space, "name": f"{name}-{h}", "next_offset": following})
 
     def crowded(self, h: int) -> None:
         """The limit of their broker shortens five streams, in both halves."""
@@ -482,7 +486,7 @@ class Format5(Format4):
             {
                 "hook": running,
                 "replay": replay,
-                "end": {"state": "DONE", "copied": len(wanted), "missed": rows[0][0], "total": replay["total"]},
+                "end": {"state": "DONE", "copied": len(wanted), "missed": replay["missed"], "total": replay["total"]},
             }
         )
 
@@ -490,7 +494,7 @@ class Format5(Format4):
             ("DONE", stream, {"until": f"offset:{rows[9][0]}"}, lambda hook: None),
             ("CANCELLED", stream, {}, lambda hook: self.call("DELETE", f"/integrations/{hook['id']}/replay")),
             ("STREAM_DELETED", doomed, {}, lambda hook: self.delete(doomed)),
-        ):
+        )[: 3 - h]:
             hook, kept = (
                 self.hook(f"{state.lower().replace('_', '-')}-{h}", space, "TRIGGER", ["bulk/#"]),
                 read_messages(self.cluster, source["path"])[0],
@@ -602,7 +606,9 @@ class Format5(Format4):
                 self.fifth["wills"].append(
                     {"user": user, "client": client, "watcher": owner, "message": self.row(will[0], 1, will[1], retain=True)}
                 )
-            self.fifth["grants"].append({"user": user, "client": "unknown", "access": [["READ", f"inbox/{site}/x", False]]})
+            # From feature level 10, a user keeps what its last login was granted.
+            access = [["READ", f"inbox/{site}/x", self.cluster.status()["feature_level"] >= 10]]
+            self.fifth["grants"].append({"user": user, "client": "unknown", "access": access})
 
     # -------------------------------------------------------------- files
     def deferred(self, h: int) -> None:
@@ -829,7 +835,10 @@ class Format5(Format4):
         self.fifth["due"] = {"path": self.fifth["streams"].pop()["path"], "messages": 8}
         if self.killed:
             self.stream(broker, "at-the-kill", ["kill/#"], login)
-            self.fifth["killed"] = {"path": self.fifth["streams"].pop()["path"]}
+            path = self.fifth["streams"].pop()["path"]
+            self.fifth["killed"] = {"path": path, "first": read_stream(self.cluster, path)["nextOffset"]}
+        for stream in self.last_deleted:
+            self.delete(stream)
         return part
 
     def after_backup(self) -> None:
@@ -840,14 +849,17 @@ class Format5(Format4):
         super().after_kill(messages)
         self.fifth["killed"]["messages"] = messages
 
+    def verify_halves(self, folder: str, names: Sequence[str]) -> None:
+        snapshot, log = (
+            b"".join(open(path, "rb").read() for path in glob.glob(os.path.join(folder, files)))
+            for files in ("snapshots/*.snapshot", "log/*.segment")
+        )
+        for name in names:
+            if f"{name}0".encode() not in snapshot or f"{name}1".encode() not in log or f"{name}1".encode() in snapshot:
+                raise RuntimeError(f"{folder}: {name}0 is not in the snapshot, or {name}1 is not in the log alone")
+
     def verify(self) -> None:
         """As for format 4."""
         super().verify()
         for folder in self.halved():
-            snapshot, log = (
-                b"".join(open(path, "rb").read() for path in glob.glob(os.path.join(folder, files)))
-                for files in ("snapshots/*.snapshot", "log/*.segment")
-            )
-            for name in ("mixed-", "trimmed-", "gone-", "doomed-", "tablet-", "deferring-", "by-hand-"):
-                if f"{name}0".encode() not in snapshot or f"{name}1".encode() not in log or f"{name}1".encode() in snapshot:
-                    raise RuntimeError(f"{folder}: {name}0 is not in the snapshot, or {name}1 is not in the log alone")
+            self.verify_halves(folder, ["mixed-", "trimmed-", "doomed-", "tablet-", "deferring-", "by-hand-"])

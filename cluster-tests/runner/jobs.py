@@ -33,6 +33,8 @@ DEFAULT_LEASE_JOBS = {
 }
 # Those that need the binary of a release.
 UPGRADE_TESTS = ["consistency", "upgrade"]
+# Left to the long form. The short one has a killed node of every format, and a cluster of all but format 4.
+LONG_RELEASED_DATA = ["one-node", *(f"format-{number}-one-node" for number in range(2, 6)), "format-4-six-nodes"]
 # The files of cluster-tests/integrations that are not LIGHT.
 INTEGRATION_LOADS = {
     "data_group_changes": BUSY, "data_groups": BUSY, "data_group_nodes": BUSY, "data_group_recovery": BUSY,
@@ -264,8 +266,7 @@ def suites(is_long: bool) -> list[Job]:
               "released-binary", *mqload),
         suite("backup", "backup", f"{PYTEST} -s cluster-tests/backup", EXCLUSIVE if is_long else BUSY, "seaweedfs",
               "released-binary"),
-        *(suite(f"released-{name}", "released", command, BUSY if "six-nodes" in name else LIGHT)
-          for name, command in released_data().items()),
+        *released_data(),
         Job("released-scripts", "released", f"{PYTEST} cluster-tests/released", LIGHT, ("python",)),
         suite("released-interface", "released", interface, LIGHT),
         suite("reconnect", "process", f"{USE_MQLOAD} {reconnect}", EXCLUSIVE, *mqload),
@@ -291,15 +292,16 @@ def integration_tests(is_long: bool) -> list[Job]:
     return jobs
 
 
-def released_data() -> dict[str, str]:
-    """A command for each manifest. An archive and the backups of the same name share its ports, so they run in sequence."""
-    commands = {}
+def released_data() -> list[Job]:
+    """A job for each manifest. An archive and the backups of the same name share its ports, so they run in sequence."""
+    jobs = []
     for manifest in sorted(Path("cluster-tests/released/data").glob("*.json.gz")):
         name = manifest.name.removesuffix(".json.gz")
-        cases = [name, *sorted(backup.name for backup in manifest.parent.glob(f"{name}.backup*"))]
-        options = " ".join(f"--case {case}" for case in cases)
-        commands[name] = f'cluster-tests/released/check_data.py --bin "$MAINSTAY_BIN" {options}'
-    return commands
+        cases = [name, *sorted(backup.name for backup in manifest.parent.glob(f"{name}.b*"))]
+        command = f'cluster-tests/released/check_data.py --bin "$MAINSTAY_BIN" {" ".join(f"--case {case}" for case in cases)}'
+        load, tier = BUSY if "six-nodes" in name else LIGHT, Tier.LONG if name in LONG_RELEASED_DATA else Tier.ALL
+        jobs.append(Job(f"released-{name}", "released", command, load, ("build", "python"), after=("packages",), tier=tier))
+    return jobs
 
 
 def long_checks() -> list[Job]:

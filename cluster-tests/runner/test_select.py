@@ -4,7 +4,7 @@ import os
 import re
 from pathlib import Path
 
-from runner.jobs import all_jobs
+from runner.jobs import LONG_RELEASED_DATA, all_jobs
 from runner.main import remove_broker_variables, select
 from runner.schedule import Load, Tier
 
@@ -14,7 +14,7 @@ LONG_JOBS = {
     "kubernetes", "api-go", "groups-backlog-long", "integrations-faults-long", "integrations-catch-up-long", "advisories",
     "sim-plants", "monitoring-faults-long", "soak", "soak-long", "groups-backlog", "clients-build", "scale-build", *SCALE_JOBS,
     "codec-long", "cargo-install", "deployment", "integrations-data-group-faults",
-    "test-core", "macos", "macos-tools", "console-keycloak",
+    "test-core", "macos", "macos-tools", "console-keycloak", *(f"released-{name}" for name in LONG_RELEASED_DATA),
 }
 
 
@@ -42,6 +42,18 @@ def test_a_job_whose_tests_use_a_release_waits_for_its_binary() -> None:
 
     users = [job for job in all_jobs(is_long=True) if any(map(uses_a_release, job.command.split()))]
     assert users and not [job.name for job in users if "released-binary" not in job.needs]
+
+
+def test_the_long_form_checks_all_released_data_and_the_short_form_each_format() -> None:
+    def cases(tier: str) -> set[str]:
+        jobs = select(all_jobs(tier == "long"), [tier], has_binary=True)
+        return {case for job in jobs for case in re.findall(r"--case (\S+)", job.command)}
+
+    def formats(names: set[str]) -> set[str]:
+        return {name.split("-")[1] if name.startswith("format-") else "1" for name in names}
+
+    stored = {name.removesuffix(".tar.gz") for name in os.listdir("cluster-tests/released/data") if not name.endswith(".json.gz")}
+    assert cases("long") == stored and formats(cases("all")) == formats(stored)
 
 
 def test_the_users_settings_do_not_reach_the_tests(monkeypatch) -> None:
