@@ -59,8 +59,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         let path = file?.path();
         if path.extension().is_some_and(|extension| extension == "rs") {
             let code = fs::read_to_string(&path)?;
-            let code = with_boxed_follow_stream(&with_erased_calls(&code));
-            fs::write(path, with_default_methods(&code))?;
+            fs::write(path, with_erased_calls(&code))?;
         }
     }
     Ok(())
@@ -73,41 +72,6 @@ fn with_erased_calls(code: &str) -> String {
             "self.inner.unary(req, path, codec).await",
             "crate::erased::decode_response(self.inner.unary(crate::erased::encode_request(req), path, codec).await?)",
         )
-}
-
-/// An associated type cannot have a default, so the one of this newer RPC would break implementations of `BackupService`.
-fn with_boxed_follow_stream(code: &str) -> String {
-    const BOXED: &str = "BoxStream<super::FollowBackupResponse>";
-    let Some((before, after)) = code
-        .split_once("/// Server streaming response type for the Follow method.")
-        .and_then(|(before, rest)| Some((before, rest.split_once(';')?.1)))
-    else {
-        return code.to_owned();
-    };
-    let after = after.replace("Self::FollowStream", BOXED);
-    format!("{before}{}", after.replace("T::FollowStream", BOXED))
-}
-
-/// Lets each method of a service respond UNIMPLEMENTED by default, so that a new RPC breaks no implementation. tonic's
-/// `generate_default_stubs` would also remove the released associated types of streaming methods.
-fn with_default_methods(code: &str) -> String {
-    const BODY: &str =
-        r#" { Err(tonic::Status::unimplemented("this server does not implement the method")) }"#;
-    let mut is_in_signature = false;
-    let mut result = String::new();
-    for line in code.lines() {
-        // The methods of a client begin with `pub`.
-        is_in_signature |= line.trim_start().starts_with("async fn ");
-        match line.strip_suffix(';').filter(|_| is_in_signature) {
-            Some(end) => {
-                result.extend([end, BODY]);
-                is_in_signature = false;
-            }
-            None => result.push_str(line),
-        }
-        result.push('\n');
-    }
-    result
 }
 
 fn internal(root: &Path) -> Result<(), Box<dyn Error>> {
@@ -154,8 +118,6 @@ fn public(root: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
     fs::write(out.join("comments.rs"), comments(&mut compiler))?;
     let mut prost = tonic_prost_build::Config::new();
     prost.skip_debug(SECRET);
-    // It had both in 0.5.0, and prost derives neither for a message with a list of messages.
-    prost.message_attribute(".mainstay.v1.Stream", "#[derive(Eq, Hash)]");
     // An operation says by name what its metadata and response are.
     prost.enable_type_names();
     prost.type_name_domain(["."], "type.googleapis.com");

@@ -138,7 +138,7 @@ impl Node {
             return None;
         };
         let login = self.login(&connect)?;
-        let conn = self.shard.handle_login(self.now, login).ok()?;
+        let conn = self.shard.handle_login(self.now, login, None, None).ok()?;
         self.clients.push(Client {
             slot: conn.slot,
             options: ConnectOptions::of(&connect),
@@ -214,7 +214,7 @@ impl Node {
             let next = next.unwrap_or(until).max(Moment(self.now.0 + 1));
             self.now = next.min(until);
             self.control.handle_tick(self.now);
-            self.shard.handle_tick(self.now);
+            self.shard.handle_tick(self.now, &|_| None);
             self.settle();
             if self.now == until {
                 return;

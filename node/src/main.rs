@@ -9,6 +9,6 @@ fn main() -> ExitCode {
         return code;
     }
     #[cfg(debug_assertions)]
-    mainstay::runtime::tasks::clock_offset::enable();
+    mainstay_server::runtime::tasks::clock_offset::enable();
     mainstay::commands::cli::main()
 }

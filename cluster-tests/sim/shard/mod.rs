@@ -304,7 +304,7 @@ impl Simulation {
             .next_deadline()
             .is_some_and(|deadline| deadline <= now)
         {
-            driver.core.handle_tick(now);
+            driver.core.handle_tick(now, &|_| None);
         }
         if driver.core.is_paused(now) {
             return;
@@ -368,7 +368,7 @@ impl Simulation {
         };
         match self.nodes[n].shards[shard]
             .core
-            .handle_granted_login(now, login, None, Some(arrival))
+            .handle_login(now, login, None, Some(arrival))
         {
             Ok(id) => {
                 let socket = Socket {

@@ -154,19 +154,11 @@ pub struct IssuedCertificate {
 }
 
 impl Authority {
-    /// Opens the CA of a folder (`ca.crt`, `ca.key`), or makes one there.
-    ///
-    /// # Errors
-    /// If a file cannot be read or written, or is no CA.
-    pub fn open_or_make(folder: &Path) -> Result<Self, Error> {
-        Self::open_or_make_with(folder, KeyType::default())
-    }
-
-    /// As [`Self::open_or_make`]; `key_type` applies only to a new CA.
+    /// Opens the CA of a directory (`ca.crt`, `ca.key`), or creates one there with a key of `key_type`.
     ///
     /// # Errors
     /// If a file cannot be read or written, or is not a valid CA.
-    pub fn open_or_make_with(folder: &Path, key_type: KeyType) -> Result<Self, Error> {
+    pub fn open_or_make(folder: &Path, key_type: KeyType) -> Result<Self, Error> {
         let (certificate_file, key_file) = (folder.join("ca.crt"), folder.join("ca.key"));
         if certificate_file.exists() && key_file.exists() {
             let certificates = pem::certificates_of_file(&certificate_file);
@@ -189,18 +181,14 @@ impl Authority {
                 certificate: pem::write_certificates(&certificates),
             });
         }
-        Self::make_with(folder, key_type)
+        Self::make(folder, key_type)
     }
 
     /// Makes a CA in a folder, in place of one that is there.
     ///
     /// # Errors
     /// If a file cannot be written.
-    pub fn make(folder: &Path) -> Result<Self, Error> {
-        Self::make_with(folder, KeyType::default())
-    }
-
-    fn make_with(folder: &Path, key_type: KeyType) -> Result<Self, Error> {
+    pub fn make(folder: &Path, key_type: KeyType) -> Result<Self, Error> {
         let make = |source| Error::Make {
             name: "ca".into(),
             source,
@@ -225,18 +213,6 @@ impl Authority {
     /// # Errors
     /// If a name is no DNS name.
     pub fn issue(
-        &self,
-        names: &[String],
-        addresses: &[IpAddr],
-    ) -> Result<IssuedCertificate, Error> {
-        self.issue_with(names, addresses, KeyType::default())
-    }
-
-    /// As [`Self::issue`], with a key of the given type.
-    ///
-    /// # Errors
-    /// If a name is not a valid DNS name.
-    pub fn issue_with(
         &self,
         names: &[String],
         addresses: &[IpAddr],
@@ -350,7 +326,7 @@ mod tests {
     fn a_ca_is_read_as_any_editor_saved_it() {
         let folder = std::env::temp_dir().join(format!("mainstay-ca-{}", std::process::id()));
         fs::create_dir_all(&folder).unwrap();
-        let made = Authority::make(&folder).unwrap();
+        let made = Authority::make(&folder, KeyType::default()).unwrap();
         for name in ["ca.crt", "ca.key"] {
             let path = folder.join(name);
             let text = fs::read_to_string(&path).unwrap();
@@ -358,7 +334,7 @@ mod tests {
             let units = units.encode_utf16().flat_map(u16::to_le_bytes);
             fs::write(&path, units.collect::<Vec<u8>>()).unwrap();
         }
-        let read = Authority::open_or_make(&folder).unwrap();
+        let read = Authority::open_or_make(&folder, KeyType::default()).unwrap();
         let certificates = |ca: &Authority| pem::certificates(ca.certificate().as_bytes()).unwrap();
         assert_eq!(certificates(&read), certificates(&made));
         fs::remove_dir_all(&folder).unwrap();

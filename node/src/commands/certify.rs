@@ -7,13 +7,11 @@ use std::{
 };
 
 use mainstay_files::pem;
+use mainstay_server::runtime::tls;
 use rustls::pki_types::{CertificateDer, ServerName};
 use webpki::EndEntityCert;
 
-use crate::{
-    commands::authority::{Authority, Error, KeyType},
-    runtime::tls,
-};
+use crate::commands::authority::{Authority, Error, KeyType};
 
 /// What [`certify`] did.
 #[derive(Debug, PartialEq, Eq)]
@@ -25,21 +23,13 @@ pub struct NewCertificates {
     pub warnings: Vec<String>,
 }
 
-/// [`certify_with`] the default type of key.
-///
-/// # Errors
-/// As there.
-pub fn certify(folder: &Path, names: &[String]) -> Result<NewCertificates, Error> {
-    certify_with(folder, names, None)
-}
-
 /// Makes a CA and a certificate for names in a folder, for this machine too. What is there already is kept. Without
 /// `key_type`, new keys are ECDSA and an existing key may be of any type.
 ///
 /// # Errors
 /// If a file cannot be read or written, a name for a new certificate is not ASCII, or the certificate that is there lacks
 /// one of the names or has another type of key.
-pub fn certify_with(
+pub fn certify(
     folder: &Path,
     names: &[String],
     key_type: Option<KeyType>,
@@ -83,7 +73,7 @@ pub fn certify_with(
     }
     if !is_kept || !exists("ca.crt") {
         let key_type = key_type.unwrap_or_default();
-        let authority = Authority::open_or_make_with(folder, key_type)?;
+        let authority = Authority::open_or_make(folder, key_type)?;
         if key_type == KeyType::Rsa && KeyType::of_file(&folder.join("ca.key"))? != Some(key_type) {
             warnings.push(format!(
                 "{} is not an RSA CA, so clients that support only RSA cannot verify the certificate: use another directory with --out",
@@ -94,7 +84,7 @@ pub fn certify_with(
             let all = ["localhost"].into_iter().chain(names);
             let all: Vec<_> = all.map(str::to_owned).collect();
             let loopback = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
-            let issued = authority.issue_with(&all, &loopback, key_type)?;
+            let issued = authority.issue(&all, &loopback, key_type)?;
             issued.write(folder, "tls")?;
             return Ok(NewCertificates {
                 is_new: true,
@@ -165,7 +155,7 @@ mod tests {
         let folder = folder.path().join("server");
         let certify = |names: &[&str]| {
             let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
-            let certified = certify(&folder, &names).map_err(|error| error.to_string())?;
+            let certified = certify(&folder, &names, None).map_err(|error| error.to_string())?;
             assert_eq!(certified.warnings, [""; 0]);
             Ok::<_, String>(certified.is_new)
         };
@@ -199,9 +189,17 @@ mod tests {
         assert_eq!(read()[0], before[0]);
         fs::write(folder.join("ca.key"), before[1].as_ref().unwrap()).unwrap();
         assert_eq!(certify(&["n0", "n3"]), Ok(true));
-        let (ours, theirs) = (Authority::open_or_make(&folder), tempfile::TempDir::new());
-        let (ours, theirs) = (ours.unwrap(), Authority::make(theirs.unwrap().path()));
-        let issued = ours.issue(&["n4".to_owned()], &[]).unwrap();
+        let (ours, theirs) = (
+            Authority::open_or_make(&folder, KeyType::default()),
+            tempfile::TempDir::new(),
+        );
+        let (ours, theirs) = (
+            ours.unwrap(),
+            Authority::make(theirs.unwrap().path(), KeyType::default()),
+        );
+        let issued = ours
+            .issue(&["n4".to_owned()], &[], KeyType::default())
+            .unwrap();
         assert!(issued.is_trusted_by(&ours));
         assert!(!issued.is_trusted_by(&theirs.unwrap()));
         assert_eq!(read()[..2], before[..2]);
@@ -210,7 +208,7 @@ mod tests {
     #[test]
     fn an_existing_key_of_another_type_is_reported_and_kept() {
         let folder = tempfile::TempDir::new().unwrap();
-        let certify = |key_type| certify_with(folder.path(), &["n0".to_owned()], key_type);
+        let certify = |key_type| certify(folder.path(), &["n0".to_owned()], key_type);
         let type_of = |file| KeyType::of_file(&folder.path().join(file)).unwrap();
         let (ecdsa, rsa) = (Some(KeyType::Ecdsa), Some(KeyType::Rsa));
         assert!(certify(None).unwrap().is_new);
@@ -242,7 +240,7 @@ mod tests {
             let folder = tempfile::TempDir::new().unwrap();
             let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
             for is_new in [true, false] {
-                let certified = certify(folder.path(), &names).unwrap();
+                let certified = certify(folder.path(), &names, None).unwrap();
                 assert_eq!(certified.is_new, is_new, "{names:?}");
                 let warnings = certified.warnings;
                 assert_eq!(warnings.len(), warned.len(), "{warnings:?}");
@@ -257,10 +255,10 @@ mod tests {
     fn a_certificate_of_an_earlier_release_with_blanks_in_names_is_kept() {
         let folder = tempfile::TempDir::new().unwrap();
         let names = ["n0", " n1", ""].map(str::to_owned);
-        let authority = Authority::make(folder.path()).unwrap();
-        let issued = authority.issue(&names, &[]).unwrap();
+        let authority = Authority::make(folder.path(), KeyType::default()).unwrap();
+        let issued = authority.issue(&names, &[], KeyType::default()).unwrap();
         issued.write(folder.path(), "tls").unwrap();
-        let certified = certify(folder.path(), &names).unwrap();
+        let certified = certify(folder.path(), &names, None).unwrap();
         assert!(!certified.is_new);
         let [warning] = &certified.warnings[..] else {
             panic!("{certified:?}")
@@ -272,7 +270,8 @@ mod tests {
         assert!(warning.contains("delete"), "{warning}");
 
         fs::remove_file(folder.path().join("ca.key")).unwrap();
-        let certified = certify(folder.path(), &["n1".to_owned(), "насос".to_owned()]).unwrap();
+        let certified =
+            certify(folder.path(), &["n1".to_owned(), "насос".to_owned()], None).unwrap();
         let [unusable, blank] = &certified.warnings[..] else {
             panic!("{certified:?}")
         };
@@ -283,7 +282,7 @@ mod tests {
     #[test]
     fn a_name_that_no_certificate_can_have_is_refused_before_anything_is_written() {
         let folder = tempfile::TempDir::new().unwrap();
-        let refused = certify(folder.path(), &["насос".to_owned()]).unwrap_err();
+        let refused = certify(folder.path(), &["насос".to_owned()], None).unwrap_err();
         assert!(
             refused
                 .to_string()

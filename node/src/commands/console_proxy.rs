@@ -15,22 +15,20 @@ use std::{
 use http::{HeaderValue, Request, Response, StatusCode, header, uri::Authority};
 use hyper::{body::Incoming, client::conn::http1};
 use hyper_util::rt::TokioIo;
+use mainstay_api::{console, tokens};
+use mainstay_server::runtime::{
+    causes::WithCauses,
+    http_server::{self, IdleLimits},
+    random,
+    tasks::{Kind, Tasks},
+};
 use tokio::{
     net::{TcpListener, UnixStream},
     runtime::Handle,
 };
 use tonic::{Code, body::Body};
 
-use crate::{
-    api::{console, tokens},
-    commands::socket,
-    runtime::{
-        causes::WithCauses,
-        http_server::{self, IdleLimits},
-        random,
-        tasks::{Kind, Tasks},
-    },
-};
+use crate::commands::socket;
 
 const SECRET_CHARS: usize = 32;
 /// With any port, since a tunnel may use another.

@@ -27,7 +27,6 @@ pub use kinds::{
 };
 pub use result_rules::{check_result, result_warnings};
 pub use sink::{
-    InboundMessage, InvalidTarget, LocalNode, Postponed, Sink, SinkContext, Unpublishable,
-    Unpublished,
+    InboundMessage, InvalidTarget, LocalNode, Postponed, Sink, SinkContext, Unpublished,
 };
 pub use webhook::{Download, HttpCall, HttpCaller, InvalidDownload};

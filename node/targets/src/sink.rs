@@ -100,11 +100,6 @@ pub enum Unpublished {
     Postponed(Postponed),
 }
 
-/// The error of [`LocalNode::publish`] in 0.3.0, kept for programs that name it. [`Unpublished`] has replaced it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the message cannot be published in this registry or broker")]
-pub struct Unpublishable;
-
 /// The messages of a request that cannot be encoded, by index.
 #[derive(Debug)]
 pub(crate) struct Unsendable(Vec<(usize, String)>);

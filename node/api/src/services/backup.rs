@@ -67,6 +67,7 @@ pub(crate) struct Backups {
 #[tonic::async_trait]
 impl BackupService for Backups {
     type CreateStream = BackupParts;
+    type FollowStream = backup_log::Responses;
 
     async fn create(
         &self,

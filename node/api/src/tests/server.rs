@@ -66,7 +66,7 @@ pub(super) async fn serve(api: ApiBuilder, connections: usize) -> Node {
     let serving = server.serve(
         &tasks,
         (&Files::new(1_000), &ConnectionSlots::new(connections)),
-        &tls,
+        (&tls, &tls),
         api.build().unwrap(),
         drain.clone(),
     );

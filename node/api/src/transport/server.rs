@@ -125,19 +125,9 @@ impl Server {
     /// Serves until `drain` is cancelled: then no connection is accepted, the calls under way are answered, and the
     /// connections close. The protocols of ALPN are set here, whatever `tls` says. Where clients have all files that the
     /// API shares with them, connections get one of `slots`, which all addresses of the API share.
+    ///
+    /// `without_p384` has a cheaper key exchange for clients that do not need P-384.
     pub fn serve(
-        self,
-        tasks: &Tasks,
-        (files, slots): (&Files, &ConnectionSlots),
-        tls: &ServerConfig,
-        api: ApiBindings,
-        drain: CancellationToken,
-    ) -> ServedPort {
-        self.serve_by_curve(tasks, (files, slots), (tls, tls), api, drain)
-    }
-
-    /// As [`Self::serve`], with a cheaper key exchange for clients that do not need P-384.
-    pub fn serve_by_curve(
         self,
         tasks: &Tasks,
         (files, slots): (&Files, &ConnectionSlots),

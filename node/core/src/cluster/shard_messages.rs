@@ -35,7 +35,7 @@ pub enum ControlRequest {
     /// The shard routes by the table of this index from now on.
     TableAdopted(Index),
     /// A connection claims its session. Answered by `Claimed` or `ClaimFailed`.
-    Claim { claim: Claim, peer: ClientPeer },
+    Login(Box<LoginClaim>),
     /// A connection has ended and gives its session up. Answered by `SessionUpdateResult` if it has an ID. If the
     /// connection ends before `Claimed` comes, the shard sends this then.
     Release {
@@ -135,10 +135,8 @@ pub enum ControlRequest {
     ExtendHandover(Epoch),
     /// The shard wants to propose more messages. Answered with [`ShardEvent::Credit`].
     Credit,
-    /// The client of a [`ControlRequest::Claim`] has closed without a PUBLISH. The claim still gets its response.
+    /// The client of a [`ControlRequest::Login`] has closed without a PUBLISH. The claim still gets its response.
     ClaimantClosed(ConnId),
-    /// As [`ControlRequest::Claim`], with all that a listener knows.
-    Login(Box<LoginClaim>),
     /// The response to [`ShardEvent::PortionSent`].
     PortionTaken,
     /// Requests that only propose, and are to share a log entry.
@@ -174,6 +172,20 @@ impl ControlRequest {
                 | Self::Progress { .. }
                 | Self::Several(_)
         )
+    }
+}
+
+#[cfg(test)]
+impl ControlRequest {
+    /// A login without a grant, which is ordered by the log.
+    pub(crate) fn login(claim: Claim, peer: ClientPeer) -> Self {
+        let (grant, arrival) = (None, None);
+        Self::Login(Box::new(LoginClaim {
+            claim,
+            peer,
+            grant,
+            arrival,
+        }))
     }
 }
 

@@ -280,7 +280,7 @@ fn stored_values_come_by_alias_in_bounded_steps() {
     rig.grant(views.to_vec());
     let mut got = Vec::new();
     for _ in 0..20 {
-        rig.shard.handle_tick(rig.now);
+        rig.shard.handle_tick(rig.now, &|_| None);
         got.extend(rig.read(back_end));
     }
     let values: Vec<&ReceivedPacket> = got[1..].iter().collect();
@@ -303,10 +303,10 @@ fn a_will_by_an_alias_is_resolved_when_its_client_connects() {
         qos: Q1,
         retain: false,
     });
-    rig.shard.handle_login(rig.now, login).unwrap();
+    rig.shard.handle_login(rig.now, login, None, None).unwrap();
     match &rig.requests()[..] {
-        [ControlRequest::Claim { claim, .. }] => {
-            let will = claim.will.as_ref().unwrap();
+        [ControlRequest::Login(login)] => {
+            let will = login.claim.will.as_ref().unwrap();
             assert_eq!(
                 (will.topic.as_str(), will.is_retained),
                 (own("state/last").as_str(), true)

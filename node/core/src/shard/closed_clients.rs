@@ -120,7 +120,7 @@ mod tests {
     fn wait(rig: &mut Rig, millis: u64) {
         for _ in 0..millis / 100 {
             rig.now = rig.now + Duration::from_millis(100);
-            rig.shard.handle_tick(rig.now);
+            rig.shard.handle_tick(rig.now, &|_| None);
         }
     }
 

@@ -40,7 +40,7 @@ fn nobody_is_taken_while_the_node_does_not_serve() {
         [0, 0],
     );
     let rig = Rig::alone();
-    let refused = shard.handle_login(rig.now, rig.login(broker(), "a"));
+    let refused = shard.handle_login(rig.now, rig.login(broker(), "a"), None, None);
     assert_eq!(refused, Err(CloseReason::NoQuorum));
 }
 
@@ -357,9 +357,9 @@ fn mqtt_3_1_2_8_a_will_has_its_owners_rights() {
             will: Some(will(topic)),
             ..rig.login(device(), topic)
         };
-        rig.shard.handle_login(rig.now, login).unwrap();
+        rig.shard.handle_login(rig.now, login, None, None).unwrap();
         match rig.requests().pop() {
-            Some(ControlRequest::Claim { claim, .. }) => claim.will,
+            Some(ControlRequest::Login(login)) => login.claim.will,
             other => panic!("{other:?}"),
         }
     };

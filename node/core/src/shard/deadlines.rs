@@ -18,13 +18,9 @@ const LEAVING: Duration = Duration::from_secs(5);
 const LAST_ANSWERS: Duration = Duration::from_secs(2);
 
 impl Shard {
-    /// Closes the connections whose deadline has passed, and does all else that is due.
-    pub fn handle_tick(&mut self, now: Moment) {
-        self.handle_tick_with_sockets(now, &|_| None);
-    }
-
-    /// For a driver that can tell how many bytes are still on their way to a client.
-    pub fn handle_tick_with_sockets(&mut self, now: Moment, unsent: UnsentBytes<'_>) {
+    /// Closes the connections whose deadline has passed, and does all else that is due. `unsent` reports how many bytes are still
+    /// on their way to a client, if the driver can tell.
+    pub fn handle_tick(&mut self, now: Moment, unsent: UnsentBytes<'_>) {
         // The first tick after the pause treats it as a suspension.
         if self.is_paused(now) {
             self.schedule.was_paused = true;

@@ -72,19 +72,12 @@ impl From<&Will<'_>> for LoginWill {
 }
 
 impl Shard {
-    /// Takes over a connection. Its CONNACK follows once the log has given it its session.
+    /// Takes over a connection, with what its login grants to the session and the time when its CONNECT arrived. The CONNACK
+    /// follows once the log has given it its session.
     ///
     /// # Errors
     /// The shard does not serve: the client gets [`connect_refusal`].
-    pub fn handle_login(&mut self, now: Moment, login: Login) -> Result<ConnId, CloseReason> {
-        self.handle_granted_login(now, login, None, None)
-    }
-
-    /// With what the login grants to the session, which needs feature level 9, and when its CONNECT arrived.
-    ///
-    /// # Errors
-    /// As [`Self::handle_login`].
-    pub fn handle_granted_login(
+    pub fn handle_login(
         &mut self,
         now: Moment,
         login: Login,
@@ -174,15 +167,12 @@ impl Shard {
             address: login.address,
             version: options.version,
         };
-        self.request(match (grant, arrival) {
-            (None, None) => ControlRequest::Claim { claim, peer },
-            (grant, arrival) => ControlRequest::Login(Box::new(LoginClaim {
-                claim,
-                peer,
-                grant,
-                arrival,
-            })),
-        });
+        self.request(ControlRequest::Login(Box::new(LoginClaim {
+            claim,
+            peer,
+            grant,
+            arrival,
+        })));
         Ok(conn)
     }
 

@@ -10,7 +10,7 @@ const PAUSE: Duration = Duration::from_secs(600);
 /// The clock jumps, and the first thing that a driver does is to look at the time.
 fn stand_still(rig: &mut Rig) {
     rig.now = rig.now + PAUSE;
-    rig.shard.handle_tick(rig.now);
+    rig.shard.handle_tick(rig.now, &|_| None);
 }
 
 #[test]

@@ -54,10 +54,10 @@ impl Home {
         });
         let conn = rig
             .shard
-            .handle_login(rig.now, login)
+            .handle_login(rig.now, login, None, None)
             .expect("the shard serves");
         let limits = match rig.requests().pop() {
-            Some(ControlRequest::Claim { claim, .. }) => match claim.session {
+            Some(ControlRequest::Login(login)) => match login.claim.session {
                 crate::state::replica::SessionRequest::Persistent(limits) => limits,
                 other => panic!("no persistent session: {other:?}"),
             },
@@ -270,10 +270,10 @@ fn with_deferred_ack(rig: &mut Rig) -> (Home, u16) {
 /// Lets another client log in, and returns the updates that leave with its claim.
 fn updates_beside_claim(home: &mut Home, rig: &mut Rig, client: &str) -> Vec<SessionUpdate> {
     let login = rig.login(broker(), client);
-    rig.shard.handle_login(rig.now, login).unwrap();
+    rig.shard.handle_login(rig.now, login, None, None).unwrap();
     rig.shard.finish_round(rig.now);
     let claim = rig.shard.outbox().requests.remove(0);
-    assert!(matches!(claim, ControlRequest::Claim { .. }));
+    assert!(matches!(claim, ControlRequest::Login(_)));
     home.apply_requests(rig)
 }
 

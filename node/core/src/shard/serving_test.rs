@@ -25,7 +25,7 @@ fn nothing_may_leave_without_a_lease() {
     // Seed 9141 of the simulation: a paused node heard `Serve` after the lease that it came with.
     let login = rig.login(broker(), "late");
     assert_eq!(
-        rig.shard.handle_login(late, login),
+        rig.shard.handle_login(late, login, None, None),
         Err(CloseReason::NoQuorum)
     );
 }
@@ -41,9 +41,9 @@ fn a_fence_closes_all_forgets_all_and_keeps_no_byte() {
     rig.send(publisher, &publish("t", b"x", 2, false));
     rig.send(publisher, &subscribe(3, &[("later", Q1)]));
     let login = rig.login(broker(), "claiming");
-    let claiming = rig.shard.handle_login(rig.now, login).unwrap();
+    let claiming = rig.shard.handle_login(rig.now, login, None, None).unwrap();
     let login = rig.login(broker(), "refused");
-    let refused = rig.shard.handle_login(rig.now, login).unwrap();
+    let refused = rig.shard.handle_login(rig.now, login, None, None).unwrap();
     rig.event(ShardEvent::ClaimFailed {
         conn: refused,
         why: CloseReason::NoQuorum,
@@ -69,7 +69,7 @@ fn a_fence_closes_all_forgets_all_and_keeps_no_byte() {
     assert_eq!(rig.shard.counters().closed_for(CloseReason::Fence), 3);
     let login = rig.login(broker(), "new");
     assert_eq!(
-        rig.shard.handle_login(rig.now, login),
+        rig.shard.handle_login(rig.now, login, None, None),
         Err(CloseReason::NoQuorum)
     );
     // Answers to what was forgotten find nothing, also once the node serves again.
@@ -174,7 +174,7 @@ fn a_drain_answers_what_is_under_way_then_closes_with_the_will() {
     assert!(!rig.shard.wants_input(busy.slot));
     let login = rig.login(broker(), "new");
     assert_eq!(
-        rig.shard.handle_login(rig.now, login),
+        rig.shard.handle_login(rig.now, login, None, None),
         Err(CloseReason::Drain)
     );
     rig.event(ShardEvent::PublishResult {

@@ -25,7 +25,7 @@ fn closed_after(rig: &mut Rig, conn: ConnId, bytes_per_second: usize) -> Option<
     (1..600).find(|second| {
         rig.now = rig.now + Duration::from_secs(1);
         let unsent = |_| Some(10_000_000 - second * bytes_per_second);
-        rig.shard.handle_tick_with_sockets(rig.now, &unsent);
+        rig.shard.handle_tick(rig.now, &unsent);
         let closed = rig.is_closed(conn);
         match closed {
             None => rig.send(conn, &[0xc0, 0]),

@@ -259,9 +259,7 @@ impl Shard {
             joined.map_or_else(|| Arc::new(name), |joined| Arc::clone(&joined.name))
         });
         match (&group, permissions) {
-            (Some(group), _) => {
-                group.admit_granted(&connection.key, self.access.grant(slot), catalog)?
-            }
+            (Some(group), _) => group.admit(&connection.key, self.access.grant(slot), catalog)?,
             (None, Some(rules))
                 if !rules.reads_any(granted.filters()) && !catalog.ignores_denied(principal) =>
             {
@@ -549,7 +547,7 @@ impl Shard {
             let (key, catalog) = (&self.connections.get(slot)?.key, self.cluster.catalog()?);
             ask.group
                 .as_ref()?
-                .admit_granted(key, self.access.grant(slot), catalog)
+                .admit(key, self.access.grant(slot), catalog)
                 .err()
         };
         denial().map_or(Ungranted::TooManyGroups, Ungranted::from)

@@ -275,7 +275,7 @@ impl Rig {
         let end = self.now + time;
         loop {
             self.now = end.min(self.now + Duration::from_millis(500));
-            self.shard.handle_tick(self.now);
+            self.shard.handle_tick(self.now, &|_| None);
             if self.now == end {
                 return;
             }
@@ -299,10 +299,10 @@ impl Rig {
     pub(super) fn start(&mut self, login: Login) -> ConnId {
         let conn = self
             .shard
-            .handle_login(self.now, login)
+            .handle_login(self.now, login, None, None)
             .expect("the shard serves");
         let claim = self.requests().pop();
-        assert!(matches!(claim, Some(ControlRequest::Claim { claim, .. }) if claim.conn == conn));
+        assert!(matches!(claim, Some(ControlRequest::Login(login)) if login.claim.conn == conn));
         conn
     }
 

@@ -10,6 +10,10 @@ use mainstay_proto::{
     internal::v1::BackupRequest,
     mainstay::v1::{BackupDescription, BackupPart, backup_part::Part},
 };
+use mainstay_server::{
+    runtime::rfc3339,
+    storage::backup_file::{BackupWriter, Description},
+};
 use tonic::Streaming;
 
 use super::{
@@ -18,11 +22,7 @@ use super::{
     encryption::Keys,
     progress::Progress,
 };
-use crate::{
-    commands::socket,
-    runtime::rfc3339,
-    storage::backup_file::{BackupWriter, Description},
-};
+use crate::commands::socket;
 
 /// A node that sends nothing for so long stands still.
 const PIECE_WITHIN: Duration = Duration::from_secs(60);
@@ -118,11 +118,7 @@ impl StateStream {
 ///
 /// # Errors
 /// If the state does not come to its end, or the file cannot be written. Then there is no new file.
-pub async fn create(parts: StateStream, target: &Path, keep: Keep) -> Result<CreatedBackup, Error> {
-    create_with(parts, target, keep, &Keys::default()).await
-}
-
-pub(crate) async fn create_with(
+pub(crate) async fn create(
     mut parts: StateStream,
     target: &Path,
     keep: Keep,

@@ -10,9 +10,9 @@ use std::{
 };
 
 use mainstay_files::atomic::{self, AtomicFile, Durability};
+use mainstay_server::runtime::random;
 
 use super::Error;
-use crate::runtime::random;
 
 /// How many backups of a cluster stay in a folder.
 pub type Keep = Option<NonZeroUsize>;

@@ -7,6 +7,7 @@ use std::{
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use mainstay_server::{runtime::random, storage::backup_file::Description};
 use ring::{
     aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey},
     digest::{SHA256, digest},
@@ -15,7 +16,6 @@ use ring::{
 use serde::{Deserialize, Serialize};
 
 use super::Error;
-use crate::{runtime::random, storage::backup_file::Description};
 
 const SIGNATURE: &[u8] = b"mainstay-encrypted/1\n";
 const ANY_VERSION: &[u8] = b"mainstay-encrypted/";

@@ -6,15 +6,15 @@ use std::{
 };
 
 use mainstay_core::state::replica;
-
-use crate::{
+use mainstay_server::{
     cluster::{
         raft::{RecoveryError, RestoreError},
         transport,
     },
-    commands::{serve, socket},
     storage::{backup_file, queued_messages},
 };
+
+use crate::commands::{serve, socket};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

@@ -7,13 +7,13 @@ use std::{
     time::Duration,
 };
 
-use tokio::runtime;
-
-use super::Error;
-use crate::{
+use mainstay_server::{
     runtime::tasks::Tasks,
     storage::queued_messages::{self, ContentCache, FOLDER_OF_COMMANDS},
 };
+use tokio::runtime;
+
+use super::Error;
 
 /// In every new file system.
 pub(super) const LOST_AND_FOUND: &str = "lost+found";

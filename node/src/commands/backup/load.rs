@@ -17,6 +17,14 @@ use mainstay_core::{
         replica::{self, Replica},
     },
 };
+use mainstay_server::{
+    cluster::raft::{Replay, Restore},
+    runtime::random,
+    storage::{
+        backup_file::{self, BackupReader, Description, StateDigest, StateHasher},
+        queued_messages::ContentCache,
+    },
+};
 use tokio::{
     runtime,
     signal::unix::{SignalKind, signal},
@@ -28,15 +36,7 @@ use super::{
     folder::{self, LOST_AND_FOUND, Owner},
     progress::Progress,
 };
-use crate::{
-    cluster::raft::{Replay, Restore},
-    commands::serve::DataLock,
-    runtime::random,
-    storage::{
-        backup_file::{self, BackupReader, Description, StateDigest, StateHasher},
-        queued_messages::ContentCache,
-    },
-};
+use crate::commands::serve::DataLock;
 
 /// What a backup holds.
 #[derive(Debug)]
@@ -82,11 +82,7 @@ pub struct RestoredBackup {
 ///
 /// # Errors
 /// If it is not whole, or not what was saved.
-pub fn verify(file: &Path, runtime: &runtime::Handle) -> Result<BackupSummary, Error> {
-    verify_file(file, &Keys::default(), runtime)
-}
-
-pub(crate) fn verify_file(
+pub(crate) fn verify(
     file: &Path,
     keys: &Keys,
     runtime: &runtime::Handle,
@@ -137,7 +133,7 @@ pub(super) fn verify_with(
 ) -> Result<BackupSummary, Error> {
     let name = random::text(12).map_err(Error::file("choose a directory name in", "/tmp"))?;
     let folder = RemovedAtEnd(std::env::temp_dir().join(verify_prefix() + &name));
-    create(&folder.0)?;
+    create_directory(&folder.0)?;
     let (mut contents, _tasks) = folder::contents(&folder.0, runtime)?;
     let mut replay = backup.load(&folder.0, &mut contents)?;
     advance(&mut replay)?;
@@ -147,31 +143,12 @@ pub(super) fn verify_with(
     ))
 }
 
-/// Makes an empty data folder that of the first node of a new cluster with the state of a backup.
+/// Restores a backup into an empty data directory, as the first node of a new cluster. With `pauses`, all integrations are paused,
+/// so that a copy of a cluster does not reach its targets.
 ///
 /// # Errors
-/// If the folder holds something or is in use, or the backup is not whole.
-pub fn restore(
-    file: &Path,
-    data: &Path,
-    runtime: &runtime::Handle,
-) -> Result<RestoredBackup, Error> {
-    restore_file(file, &Keys::default(), data, false, runtime)
-}
-
-/// As [`restore`], and pauses all integrations, so that a copy of a cluster does not reach its targets.
-///
-/// # Errors
-/// As [`restore`].
-pub fn restore_paused(
-    file: &Path,
-    data: &Path,
-    runtime: &runtime::Handle,
-) -> Result<RestoredBackup, Error> {
-    restore_file(file, &Keys::default(), data, true, runtime)
-}
-
-pub(crate) fn restore_file(
+/// If the directory is not empty or is in use, or the backup is incomplete.
+pub(crate) fn restore(
     file: &Path,
     keys: &Keys,
     data: &Path,
@@ -189,7 +166,7 @@ pub(crate) fn restore_file(
 
 /// Marks an empty data directory, so that no node starts in it until a restore has finished.
 pub(super) fn begin_restore(data: &Path) -> Result<(Restore, DataLock), Error> {
-    create(data)?;
+    create_directory(data)?;
     if !Restore::is_unfinished(data) && !is_empty(data)? {
         let path = data.to_owned();
         return Err(Error::NotEmpty { path });
@@ -336,7 +313,7 @@ pub(super) fn digest_of(state: &Replica, path: &Path) -> Result<StateDigest, Err
 }
 
 /// Makes a folder that only its owner can read, unless it is there.
-fn create(folder: &Path) -> Result<(), Error> {
+fn create_directory(folder: &Path) -> Result<(), Error> {
     let mut builder = fs::DirBuilder::new();
     let made = builder.recursive(true).mode(0o700).create(folder);
     made.map_err(Error::file("create", folder))

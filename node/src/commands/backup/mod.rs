@@ -15,10 +15,10 @@ mod recover;
 mod store;
 mod stored;
 
-pub use create::{CreatedBackup, StateStream, create};
+pub use create::{CreatedBackup, StateStream};
 pub use destination::Keep;
 pub use error::Error;
-pub use load::{BackupSummary, RestoredBackup, restore, restore_paused, verify};
+pub use load::{BackupSummary, RestoredBackup};
 pub use recover::{
     RecoveredNode, ask_others, check_all_gone, check_groups, recover, resume_recovery,
 };
@@ -26,9 +26,9 @@ pub use stored::{StoredBackup, fetch, list};
 
 pub(crate) use self::{
     archive::{Archive, Selection, TimeRange, wall_time},
-    create::create_with,
+    create::create,
     encryption::Keys,
     follow::{FollowOptions, follow},
-    load::{clean_up_on_signal, restore_file, verify_file},
+    load::{clean_up_on_signal, restore, verify},
     store::is_url,
 };

@@ -7,8 +7,7 @@ use std::{
 };
 
 use mainstay_client::{output::escape, size};
-
-use crate::runtime::logging;
+use mainstay_server::runtime::logging;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 

@@ -7,23 +7,23 @@ use std::{
     time::Duration,
 };
 
-use tokio::runtime;
-
-use super::{
-    Error,
-    folder::{self, Owner},
-};
-use crate::{
+use mainstay_server::{
     cluster::{
         raft::{
             FormerMember, NodeFile, Presence, Recovery, RecoveryError, Survivor, ask_former_members,
         },
         transport::{Channels, Endpoint, Identity, SharedClusterId},
     },
-    commands::serve::{self, DataLock},
     config::Config,
     runtime::{kubernetes, rfc3339, tasks::clock},
 };
+use tokio::runtime;
+
+use super::{
+    Error,
+    folder::{self, Owner},
+};
+use crate::commands::serve::{self, DataLock};
 
 /// What was made of a node's data.
 #[derive(Debug)]

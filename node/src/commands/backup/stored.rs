@@ -6,11 +6,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{Error, destination::SUFFIX, encryption::read_header};
-use crate::{
+use mainstay_server::{
     runtime::causes::WithCauses,
     storage::backup_file::{BackupReader, Description},
 };
+
+use super::{Error, destination::SUFFIX, encryption::read_header};
 
 /// A file that is named like a backup. Only its beginning was read.
 #[derive(Debug)]
@@ -80,7 +81,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::storage::backup_file::BackupWriter;
+    use mainstay_server::storage::backup_file::BackupWriter;
 
     fn backup(day: u32) -> Vec<u8> {
         let made_at = format!("2026-12-0{day}T03:00:00.120Z");

@@ -6,20 +6,18 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mainstay_api::context::audit;
 use mainstay_client::{
     output::{Error, Printer, Value, escape},
     record,
 };
 use mainstay_files::text;
 use mainstay_proto::mainstay::v1::{ApplyRequest, ApplyResponse, applied_change::Action};
+use mainstay_server::runtime::logging;
 
-use crate::{
-    api::context::audit,
-    commands::{
-        cli::{Failure, target::Target},
-        socket::{SeedFile, access_warnings},
-    },
-    runtime::logging,
+use crate::commands::{
+    cli::{Failure, target::Target},
+    socket::{SeedFile, access_warnings},
 };
 
 /// The kubelet updates a volume within about 90 s.

@@ -777,7 +777,8 @@ pub(super) enum NodeCommand {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{commands::socket::SeedFile, config};
+    use crate::commands::socket::SeedFile;
+    use mainstay_server::config;
 
     #[test]
     fn the_tree_is_consistent() {

@@ -15,21 +15,19 @@ use mainstay_client::{
 
 use mainstay_core::state::replica::FeatureLevel;
 use mainstay_proto::mainstay::v1::{ConfirmBackupRequest, ConfirmFollowerRequest};
+use mainstay_server::runtime::logging;
 
-use crate::{
-    commands::{
-        backup::{
-            self, Archive, BackupSummary, CreatedBackup, FollowOptions, Keys, RestoredBackup,
-            Selection, StateStream, StoredBackup, TimeRange, is_url,
-        },
-        cli::{
-            Failure,
-            backup_args::{BackupCommand, Source},
-            storage_runtime,
-            target::Target,
-        },
+use crate::commands::{
+    backup::{
+        self, Archive, BackupSummary, CreatedBackup, FollowOptions, Keys, RestoredBackup,
+        Selection, StateStream, StoredBackup, TimeRange, is_url,
     },
-    runtime::logging,
+    cli::{
+        Failure,
+        backup_args::{BackupCommand, Source},
+        storage_runtime,
+        target::Target,
+    },
 };
 
 const SERVICE: &str = "mainstay.v1.BackupService";
@@ -52,7 +50,7 @@ pub(super) fn run(command: BackupCommand, printer: &Printer) -> Result<(), Failu
                 let (made, file_bytes) = match &archive {
                     Some(archive) => archive.create(state, keep).await?,
                     None => {
-                        let made = backup::create_with(state.await?, &file, keep, &keys).await?;
+                        let made = backup::create(state.await?, &file, keep, &keys).await?;
                         let found = made.file.as_ref().and_then(|file| file.metadata().ok());
                         (made, found.map_or(0, |found| found.len()))
                     }
@@ -112,7 +110,7 @@ pub(super) fn run(command: BackupCommand, printer: &Printer) -> Result<(), Failu
             backup::clean_up_on_signal(runtime.handle()).map_err(Failure::Signals)?;
             let keys = Keys::read(&source.keys.key_file)?;
             let Some(selection) = selection(&source)? else {
-                let loaded = backup::verify_file(&source.file, &keys, runtime.handle())?;
+                let loaded = backup::verify(&source.file, &keys, runtime.handle())?;
                 return Ok(printer.report(value(&loaded), &summary(&loaded))?);
             };
             let archive = Archive::open(&source.file, keys, runtime.handle())?;
@@ -127,7 +125,7 @@ pub(super) fn run(command: BackupCommand, printer: &Printer) -> Result<(), Failu
             let (keys, runtime) = (Keys::read(&source.keys.key_file)?, runtime.handle());
             let restored = match selection(&source)? {
                 Some(selection) => Archive::open(&source.file, keys, runtime)?.restore(&selection, &data, pause_integrations, runtime)?,
-                None => backup::restore_file(&source.file, &keys, &data, pause_integrations, runtime)?,
+                None => backup::restore(&source.file, &keys, &data, pause_integrations, runtime)?,
             };
             note_integrations(&restored, pause_integrations);
             if restored.loaded.description.feature_level >= FeatureLevel::RELEASE_0_4.0 {

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use mainstay_api::console;
 use mainstay_client::{
     api::{self, ApiClient},
     output::Printer,
@@ -13,17 +14,14 @@ use mainstay_proto::{
         CreateIamTokenRequest, CreateIamTokenResponse, create_iam_token_request::Identity,
     },
 };
+use mainstay_server::runtime::{causes::WithCauses, logging};
 use tonic::Code;
 
-use crate::{
-    api::console,
-    commands::{
-        cli::{Failure, target::Target},
-        console_proxy,
-        serve::Signals,
-        socket,
-    },
-    runtime::{causes::WithCauses, logging},
+use crate::commands::{
+    cli::{Failure, target::Target},
+    console_proxy,
+    serve::Signals,
+    socket,
 };
 
 #[derive(Debug, clap::Args)]

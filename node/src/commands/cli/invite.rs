@@ -4,12 +4,10 @@ use std::path::{Path, PathBuf};
 
 use mainstay_client::output::Printer;
 use mainstay_proto::mainstay::v1::ClusterStatus;
+use mainstay_server::config;
 
 use super::Failure;
-use crate::{
-    commands::authority::{self, Authority},
-    config,
-};
+use crate::commands::authority::{self, Authority};
 
 /// What `mainstay cluster invite` is given.
 #[derive(Debug, clap::Args)]
@@ -72,8 +70,8 @@ pub(super) fn run(
             out.display()
         )));
     }
-    let authority = Authority::open_or_make(folder)?;
-    let issued = authority.issue(std::slice::from_ref(name), &[])?;
+    let authority = Authority::open_or_make(folder, Default::default())?;
+    let issued = authority.issue(std::slice::from_ref(name), &[], Default::default())?;
     if !issued.is_trusted_by(&authority) {
         return Err(Failure::Invitation(format!(
             "{} does not belong to a CA created by `mainstay config certs`, so the nodes would refuse a certificate from this command. Issue one for {name} with the program that created the CA",

@@ -10,6 +10,7 @@ use mainstay_proto::mainstay::v1::{
     ClusterStatus, EvacuateNodesRequest, EvacuateNodesResponse, LeaveClusterRequest,
     LeaveClusterResponse, RemoveMemberRequest, RemoveMemberResponse,
 };
+use mainstay_server::runtime::logging;
 
 use crate::commands::{
     cli::{
@@ -18,7 +19,6 @@ use crate::commands::{
     },
     socket,
 };
-use crate::runtime::logging;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Evacuate {

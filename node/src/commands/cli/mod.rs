@@ -45,18 +45,18 @@ use mainstay_proto::{
     internal::v1::MeasureLogRequest,
     mainstay::v1::{FinalizeClusterRequest, ListUsageRequest, SkipDamagedRequest, UsageOrder},
 };
-
-use crate::{
-    commands::{
-        authority::{self, KeyType},
-        certify::certify_with,
-        cli::args::{Arguments, ClusterCommand, Command, ConfigCommand, NodeCommand},
-        console_proxy, dev,
-        serve::{self, Signals},
-        socket,
-    },
+use mainstay_server::{
     config,
     runtime::{causes::WithCauses, logging},
+};
+
+use crate::commands::{
+    authority::{self, KeyType},
+    certify::certify,
+    cli::args::{Arguments, ClusterCommand, Command, ConfigCommand, NodeCommand},
+    console_proxy, dev,
+    serve::{self, Signals},
+    socket,
 };
 
 const FAILED: u8 = 1;
@@ -375,7 +375,7 @@ fn make_certificates(
     // Only nodes see the peer certificate.
     for (part, key_type) in [("server", key_type), ("peer", None)] {
         let folder = out.join(part);
-        let certified = match certify_with(&folder, names, key_type) {
+        let certified = match certify(&folder, names, key_type) {
             Ok(certified) => certified,
             Err(
                 error @ (authority::Error::Names { .. }
@@ -473,7 +473,7 @@ enum Failure {
     #[error("{}", WithCauses(.0))]
     Config(#[from] config::Error),
     #[error("{}", WithCauses(.0))]
-    Telemetry(#[from] crate::runtime::logging::Error),
+    Telemetry(#[from] mainstay_server::runtime::logging::Error),
     #[error("{}", WithCauses(.0))]
     App(#[from] serve::Error),
     #[error("{}", WithCauses(.0))]

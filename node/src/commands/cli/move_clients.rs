@@ -10,16 +10,14 @@ use mainstay_proto::mainstay::v1::{
     ClusterStatistics, DrainNodeRequest, DrainNodeResponse, GetClusterStatisticsRequest,
     RebalanceClusterRequest, RebalanceClusterResponse, UndrainNodeRequest, UndrainNodeResponse,
 };
+use mainstay_server::runtime::logging;
 
-use crate::{
-    commands::{
-        cli::{
-            Failure,
-            target::{NodeTarget, SelectedNode, Target},
-        },
-        socket,
+use crate::commands::{
+    cli::{
+        Failure,
+        target::{NodeTarget, SelectedNode, Target},
     },
-    runtime::logging,
+    socket,
 };
 
 /// Between two looks at a node that drains.

@@ -13,19 +13,19 @@ use mainstay_core::{
     state::{replica::Replica, spools::SpoolId},
     time::WallTime,
 };
-
-use crate::{
+use mainstay_server::{
     cluster::raft::{FormerMember, LastHeard, Presence, Survivor},
-    commands::{
-        backup::{self, RecoveredNode},
-        cli::{
-            Failure,
-            backup_args::{CONFIGURATION, RecoverOptions},
-            environment, storage_runtime,
-        },
-    },
     config,
     runtime::{kubernetes, logging, rfc3339, tasks::clock},
+};
+
+use crate::commands::{
+    backup::{self, RecoveredNode},
+    cli::{
+        Failure,
+        backup_args::{CONFIGURATION, RecoverOptions},
+        environment, storage_runtime,
+    },
 };
 
 const SECOND: i64 = 1_000_000_000;

@@ -7,11 +7,9 @@ use mainstay_client::{
     record,
 };
 use mainstay_proto::mainstay::v1::{RecoverDataGroupRequest, RecoverDataGroupResponse};
+use mainstay_server::runtime::logging;
 
-use crate::{
-    commands::cli::{Failure, target::Target},
-    runtime::logging,
-};
+use crate::commands::cli::{Failure, target::Target};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct RecoverGroup {

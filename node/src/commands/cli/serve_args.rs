@@ -9,12 +9,10 @@ use clap::{
     builder::{StringValueParser, TypedValueParser},
     value_parser,
 };
+use mainstay_server::config::{self, Config};
 
 use super::{Failure, data_directory};
-use crate::{
-    commands::serve::DataLock,
-    config::{self, Config},
-};
+use crate::commands::serve::DataLock;
 
 type Environment = BTreeMap<String, String>;
 

@@ -11,18 +11,16 @@ use mainstay_proto::mainstay::v1::{
     DeleteServiceAccountRequest, ListServiceAccountsRequest, ListTokensRequest, RevokeTokenRequest,
     RevokeTokenResponse, ServiceAccountInfo, TokenGrant, TokenInfo,
 };
+use mainstay_server::runtime::{logging, rfc3339};
 use serde_json::json;
 use tonic::{Code, Response, Status};
 
-use crate::{
-    commands::{
-        cli::{
-            Failure,
-            args::{AccountCommand, GrantOptions, TokenCommand},
-        },
-        socket::{self, Client},
+use crate::commands::{
+    cli::{
+        Failure,
+        args::{AccountCommand, GrantOptions, TokenCommand},
     },
-    runtime::{logging, rfc3339},
+    socket::{self, Client},
 };
 
 pub(super) async fn run(command: TokenCommand, printer: &Printer) -> Result<(), Failure> {

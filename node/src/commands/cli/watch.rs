@@ -8,11 +8,9 @@ use std::{
 
 use mainstay_client::output::{Printer, redrawn};
 use mainstay_proto::mainstay::v1::ClusterStatus;
+use mainstay_server::runtime::logging;
 
-use crate::{
-    commands::cli::{Failure, block_on, status, target::Target},
-    runtime::logging,
-};
+use crate::commands::cli::{Failure, block_on, status, target::Target};
 
 /// Between two looks at the status, which a person reads.
 const PERIOD: Duration = Duration::from_secs(1);

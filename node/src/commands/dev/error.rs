@@ -1,9 +1,8 @@
 //! Why `mainstay dev` ends.
 
-use crate::{
-    commands::{authority, console_proxy, serve, socket},
-    config,
-};
+use mainstay_server::config;
+
+use crate::commands::{authority, console_proxy, serve, socket};
 use std::{io, path::PathBuf, time::Duration};
 
 /// What can end `mainstay dev`.

@@ -9,24 +9,21 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use mainstay_server::config::{
+    Admin, Api, Apply, Cluster, Config, ConnectionLog, Drain, Finalize, Integrations, Kubernetes,
+    Limits, Listener, Listeners, Log, Login, Node, ProxyProtocol, Seed, Timing, Tls,
+};
 use rustix::fs::FlockOperation;
 
-use crate::{
-    commands::{
-        authority::Authority,
-        dev::{
-            Error, Options,
-            lines::{self, Programs},
-            manifest::{Manifest, Ports},
-            secrets::{Secrets, write_secret_file},
-        },
-        serve,
+use crate::commands::{
+    authority::Authority,
+    dev::{
+        Error, Options,
+        lines::{self, Programs},
+        manifest::{Manifest, Ports},
+        secrets::{Secrets, write_secret_file},
     },
-    config::{
-        Admin, Api, Apply, Cluster, Config, ConnectionLog, Drain, Finalize, Integrations,
-        Kubernetes, Limits, Listener, Listeners, Log, Login, Node, ProxyProtocol, Seed, Timing,
-        Tls,
-    },
+    serve,
 };
 
 /// A prepared `dev` folder.
@@ -88,7 +85,7 @@ impl Folder {
             secrets,
             is_new: !exists,
         };
-        let authority = Authority::open_or_make(&folder.path)?;
+        let authority = Authority::open_or_make(&folder.path, Default::default())?;
         for index in 0..folder.secrets.nodes {
             folder.prepare_node(&authority, index)?;
         }
@@ -160,11 +157,15 @@ impl Folder {
         if !folder.join("peer.crt").exists() {
             let loopback: [IpAddr; 2] = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
             authority
-                .issue(&["localhost".to_owned()], &loopback)?
+                .issue(&["localhost".to_owned()], &loopback, Default::default())?
                 .write(&folder, "server")?;
             let name = format!("n{index}");
             authority
-                .issue(&[name, "localhost".to_owned()], &loopback)?
+                .issue(
+                    &[name, "localhost".to_owned()],
+                    &loopback,
+                    Default::default(),
+                )?
                 .write(&folder, "peer")?;
         }
         let config = toml::to_string(&self.config(index)).map_err(|source| Error::File {
@@ -252,7 +253,7 @@ impl Folder {
             limits: Limits::default(),
             integrations: Integrations::default(),
             apply: Apply::default(),
-            secrets: crate::config::Secrets::default(),
+            secrets: mainstay_server::config::Secrets::default(),
             // No load balancer has to notice anything.
             drain: Drain {
                 delay_seconds: 0,

@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::runtime::logging;
+use mainstay_server::runtime::logging;
 
 /// Lines shown of a node that failed to start: its error, and what led to it.
 const LAST_LINES: usize = 5;

@@ -11,26 +11,23 @@ use std::{
 
 use mainstay_core::state::replica::FeatureLevel;
 use mainstay_proto::mainstay::v1::{CreateTokenRequest, TokenGrant};
+use mainstay_server::{config, runtime::logging};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
     process::{Child, Command},
     time::{sleep, timeout},
 };
 
-use crate::{
-    commands::{
-        console_proxy,
-        dev::{
-            Error,
-            folder::Folder,
-            lines::{self, Programs},
-            node_logs::NodeLogs,
-        },
-        serve::{self, Signals},
-        socket,
+use crate::commands::{
+    console_proxy,
+    dev::{
+        Error,
+        folder::Folder,
+        lines::{self, Programs},
+        node_logs::NodeLogs,
     },
-    config,
-    runtime::logging,
+    serve::{self, Signals},
+    socket,
 };
 
 /// A cold machine needs a second or two; a loaded one much longer.
@@ -147,7 +144,7 @@ pub(super) fn run_one(folder: Folder, index: u16, signals: Signals) -> Result<()
         .name("dev-manifest".into())
         .spawn(move || {
             if let Err(error) = update_manifest(&folder, index) {
-                tracing::warn!(error = %crate::runtime::causes::WithCauses(&error), "dev.json was not updated");
+                tracing::warn!(error = %mainstay_server::runtime::causes::WithCauses(&error), "dev.json was not updated");
             }
         })
         .map_err(Error::Runtime)?;

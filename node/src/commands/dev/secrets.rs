@@ -5,14 +5,14 @@ use std::{
     path::Path,
 };
 
+use mainstay_api::apply::DEMO_USER_DESCRIPTION;
 use mainstay_core::{
     ids::ResourceId,
     state::catalog::{PARTITIONED, SPOOLS_LABEL},
 };
 use mainstay_files::atomic::{self, AtomicFile, Durability};
+use mainstay_server::runtime::random;
 use serde::{Deserialize, Serialize};
-
-use crate::{api::apply::DEMO_USER_DESCRIPTION, runtime::random};
 
 pub(super) const USER: &str = "demo";
 

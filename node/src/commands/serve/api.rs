@@ -2,16 +2,12 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
-
-use crate::{
-    api::{ApiBuilder, ApiContext, Health, NodeParts, Options, Server},
+use mainstay_api::{ApiBuilder, ApiContext, Health, NodeParts, Options, Server};
+use mainstay_server::{
     cluster::{
         control,
         monitoring::{QueueTimes, TokenUses},
     },
-    commands::serve::{Error, node_services::ThroughShards},
     config::Config,
     integrations::Forwarding,
     mqtt::shards::Publisher,
@@ -22,6 +18,10 @@ use crate::{
         tls,
     },
 };
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::commands::serve::{Error, node_services::ThroughShards};
 
 /// How old the answer of the health service may be.
 const HEALTH_EVERY: Duration = Duration::from_secs(1);
@@ -118,7 +118,7 @@ pub(super) async fn listen(
             "listening"
         );
         let tls = (&*tls, &without_p384);
-        server.serve_by_curve(tasks, (files, &slots), tls, api.clone(), drain.clone());
+        server.serve(tasks, (files, &slots), tls, api.clone(), drain.clone());
     }
     Ok(drain)
 }

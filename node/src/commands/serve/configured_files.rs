@@ -6,8 +6,7 @@
 use std::{path::Path, time::Duration};
 
 use mainstay_files::pem;
-
-use crate::{
+use mainstay_server::{
     cluster::transport::Identity,
     config::{Cluster, Config},
     runtime::{
@@ -138,10 +137,8 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::{
-        commands::authority::Authority,
-        config::{self, parse},
-    };
+    use crate::commands::authority::Authority;
+    use mainstay_server::config::{self, parse};
 
     /// A configuration with TLS, API and cluster, all of whose files lie in one folder.
     fn config(folder: &TempDir) -> config::Config {
@@ -166,8 +163,11 @@ mod tests {
         assert_eq!(missing.unreadable.len(), 5, "{missing:?}");
         assert_eq!(missing.unusable.len(), 0, "{missing:?}");
 
-        let ca = Authority::open_or_make(folder.path()).unwrap();
-        let issue = |name: &str| ca.issue(&[name.to_owned()], &[]).unwrap();
+        let ca = Authority::open_or_make(folder.path(), Default::default()).unwrap();
+        let issue = |name: &str| {
+            ca.issue(&[name.to_owned()], &[], Default::default())
+                .unwrap()
+        };
         issue("localhost").write(folder.path(), "server").unwrap();
         issue("n0").write(folder.path(), "peer").unwrap();
         let good = FileProblems::of(&config);
@@ -202,7 +202,7 @@ mod tests {
 
         // Of another CA, of another node, and expired.
         let elsewhere = TempDir::new().unwrap();
-        let stranger = Authority::open_or_make(elsewhere.path()).unwrap();
+        let stranger = Authority::open_or_make(elsewhere.path(), Default::default()).unwrap();
         let (unusable, doubtful) = found("ca.crt", stranger.certificate());
         assert_eq!(unusable.len(), 0, "{unusable:?}");
         assert!(

@@ -2,17 +2,11 @@
 
 use std::{io, path::Path, sync::Arc};
 
-use tokio::{runtime, sync::mpsc};
-
-use crate::{
+use mainstay_server::{
     cluster::{
         monitoring,
         raft::{self, NodeFile},
         transport::{Channels, ClusterListener, Credentials, Dialler, IncomingLink},
-    },
-    commands::serve::{
-        Error,
-        derived::{credentials, settings},
     },
     config::Config,
     mqtt::auth::{KnownPasswords, SharedPasswords},
@@ -21,6 +15,12 @@ use crate::{
         tasks::{Kind, Tasks},
     },
     storage::queued_messages,
+};
+use tokio::{runtime, sync::mpsc};
+
+use crate::commands::serve::{
+    Error,
+    derived::{credentials, settings},
 };
 
 /// Links that were opened and wait for the hub; one a node.

@@ -10,17 +10,17 @@ use mainstay_core::{
         spools::SpoolLimits,
     },
 };
-
-use crate::{
+use mainstay_server::{
     cluster::{
         raft::{MemoryLimit, MinFree, PodSeeds, Settings},
         transport::{Credentials, Endpoint, Identity},
     },
-    commands::{authority, serve::Error},
     config::{Config, Finalize},
     mqtt::shards,
     runtime::cgroup::MemoryCgroup,
 };
+
+use crate::commands::{authority, serve::Error};
 
 /// Certificates of a node's own that end within this time are made anew when it starts.
 const RENEW_BEFORE: Duration = Duration::from_secs(30 * 24 * 3_600);
@@ -62,10 +62,10 @@ fn own_identity(folder: &Path, name: &str) -> Result<Identity, Error> {
         return Ok(identity);
     }
     let issue = |authority: authority::Authority| {
-        let issued = authority.issue(&[name.to_owned()], &[])?;
+        let issued = authority.issue(&[name.to_owned()], &[], Default::default())?;
         issued.write(folder, "tls")
     };
-    let by_present = authority::Authority::open_or_make(folder).and_then(issue);
+    let by_present = authority::Authority::open_or_make(folder, Default::default()).and_then(issue);
     if by_present.is_err() || !identity.is_good_for(name, RENEW_BEFORE) {
         let reason = by_present.err();
         let reason = reason.as_ref().map(|error| error as &dyn error::Error);
@@ -74,7 +74,7 @@ fn own_identity(folder: &Path, name: &str) -> Result<Identity, Error> {
             reason,
             "this node's CA is unusable or expires soon; generating a new one, which clients must then trust"
         );
-        authority::Authority::make(folder)
+        authority::Authority::make(folder, Default::default())
             .and_then(issue)
             .map_err(Error::Certificates)?;
     }
@@ -198,7 +198,7 @@ mod tests {
 
     fn config(limits: &str) -> Config {
         let text = format!("[node]\ndata = \"d\"\n[limits]\n{limits}");
-        crate::config::parse("t", &text, &BTreeMap::new(), &[]).unwrap()
+        mainstay_server::config::parse("t", &text, &BTreeMap::new(), &[]).unwrap()
     }
 
     fn limits(section: &str) -> limits::Limits {
@@ -261,8 +261,10 @@ mod tests {
         let folder = folder.path().join("identity");
         // As release 0.1.0 left it, with a file of somebody else.
         fs::create_dir(&folder).unwrap();
-        let authority = authority::Authority::open_or_make(&folder).unwrap();
-        let issued = authority.issue(&["node".to_owned()], &[]).unwrap();
+        let authority = authority::Authority::open_or_make(&folder, Default::default()).unwrap();
+        let issued = authority
+            .issue(&["node".to_owned()], &[], Default::default())
+            .unwrap();
         issued.write(&folder, "tls").unwrap();
         fs::write(folder.join("notes"), "of somebody else").unwrap();
         let read = |name| fs::read(folder.join(name)).unwrap();

@@ -2,13 +2,15 @@
 
 use std::{io, path::PathBuf};
 
-use crate::{
-    admin, api,
+use mainstay_api as api;
+use mainstay_server::{
+    admin,
     cluster::{raft, transport},
-    commands::authority,
     mqtt::{auth, listener},
     runtime::{tasks, tls},
 };
+
+use crate::commands::authority;
 
 /// What ends a node; each variant names file, address or part.
 #[derive(Debug, thiserror::Error)]

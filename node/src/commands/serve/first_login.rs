@@ -3,8 +3,7 @@
 use std::{convert::Infallible, path::PathBuf, time::Duration};
 
 use mainstay_core::state::catalog::{Catalog, Resource};
-
-use crate::{admin::ProbeState, cluster::control};
+use mainstay_server::{admin::ProbeState, cluster::control};
 
 const POLL: Duration = Duration::from_millis(50);
 

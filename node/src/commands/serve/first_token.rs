@@ -10,14 +10,13 @@ use std::{
     time::Duration,
 };
 
+use mainstay_api::tokens;
 use mainstay_core::state::{
     catalog::{Change, Edit, Grant, Role},
     replica::{Command, Replica},
 };
 use mainstay_files::atomic::{self, Durability};
-
-use crate::{
-    api::tokens,
+use mainstay_server::{
     cluster::{control, raft},
     runtime::tasks::clock,
 };

@@ -7,14 +7,13 @@ use mainstay_core::{
     ids::SessionKey,
     state::{persistent_sessions::SessionNumber, replica::Replica},
 };
-use tokio::task::{JoinError, spawn_blocking};
-
-use crate::{
+use mainstay_server::{
     cluster::{control, raft},
     mqtt::shards::ConnectionLogSink,
     runtime::{logging, tasks::clock},
     storage::connection_log::{ClientIdText, EventKind},
 };
+use tokio::task::{JoinError, spawn_blocking};
 
 const INTERVAL: Duration = Duration::from_secs(60);
 

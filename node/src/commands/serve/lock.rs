@@ -9,9 +9,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mainstay_server::storage::raft_log;
 use rustix::fs::FlockOperation;
 
-use crate::{commands::serve::Error, storage::raft_log};
+use crate::commands::serve::Error;
 
 /// How long a start waits for the process that has the folder: a node that was told to end drains for up to 10 s, and
 /// the system needs a moment to end a killed one.

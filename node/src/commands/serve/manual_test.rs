@@ -9,14 +9,8 @@ use std::{
     time::Duration,
 };
 
-use metrics::{
-    Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit,
-    with_local_recorder,
-};
-
-use super::{space_metrics, start::describe_metrics};
-use crate::{
-    api,
+use mainstay_api as api;
+use mainstay_server::{
     cluster::{control, raft},
     config::manual_page::compare,
     integrations,
@@ -24,6 +18,12 @@ use crate::{
     runtime::{open_files::Files, process, tls},
     storage::{connection_log, raft_log},
 };
+use metrics::{
+    Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit,
+    with_local_recorder,
+};
+
+use super::{space_metrics, start::describe_metrics};
 
 /// A label with more values than this is shown without them.
 const SHOWN_VALUES: usize = 6;

@@ -1,9 +1,6 @@
 //! The listeners for MQTT clients that the configuration names.
 
-use tokio::{runtime, sync::watch};
-
-use crate::{
-    commands::serve::Error,
+use mainstay_server::{
     config::{self, Config},
     mqtt::{
         auth::Authenticator,
@@ -15,6 +12,9 @@ use crate::{
         tls::{self, ClientAuth},
     },
 };
+use tokio::{runtime, sync::watch};
+
+use crate::commands::serve::Error;
 
 /// Opens the listeners. Who connects before the node serves gets CONNACK 3.
 ///

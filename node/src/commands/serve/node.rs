@@ -12,26 +12,26 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mainstay_server::{
+    admin,
+    cluster::{control, raft},
+    config::Kubernetes,
+    drain::{Drainer, EndRequest},
+    mqtt::listener::Gate,
+    runtime::{open_files::Files, tasks::Tasks},
+    storage::connection_log,
+};
 use tokio::{
     sync::mpsc,
     time::{Instant, timeout, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    admin,
-    cluster::{control, raft},
-    commands::serve::{
-        Error,
-        service_manager::ServiceManager,
-        signals::{Signals, end_of_stdin},
-        surplus_pod::is_surplus,
-    },
-    config::Kubernetes,
-    drain::{Drainer, EndRequest},
-    mqtt::listener::Gate,
-    runtime::{open_files::Files, tasks::Tasks},
-    storage::connection_log,
+use crate::commands::serve::{
+    Error,
+    service_manager::ServiceManager,
+    signals::{Signals, end_of_stdin},
+    surplus_pod::is_surplus,
 };
 
 // SIGTERM promises an end within 10 s with the default settings of `[drain]`: these are the longest times of the stages
@@ -252,7 +252,7 @@ pub(super) fn claim_files(max_connections: usize) -> Files {
     files.describe();
     let max = files.for_connections();
     // Few machines reach the default limit, and few installations need it.
-    let is_default = max_connections == crate::config::Limits::default().max_connections;
+    let is_default = max_connections == mainstay_server::config::Limits::default().max_connections;
     if max < max_connections && (!is_default || max < AMPLE_CONNECTIONS) {
         tracing::warn!(
             room = max,

@@ -2,22 +2,22 @@
 
 use std::{path::Path, sync::Arc};
 
+use mainstay_api::{DataPublisher, NotPublished};
 use mainstay_core::shard::{ApiPublishError, Submission};
-
-use crate::{
-    api::{DataPublisher, NotPublished},
+use mainstay_server::{
     cluster::{
         control,
         monitoring::{self, ActivitySource, ClientSource, Observer, TokenUses, TrafficSource},
         raft,
         transport::{Channels, Endpoint},
     },
-    commands::serve::Error,
     config::Config,
     mqtt::shards::{self, PublishError},
     runtime::tasks::Tasks,
     storage::connection_log,
 };
+
+use crate::commands::serve::Error;
 
 /// Starts the connection log of this node.
 pub(super) fn open_log(

@@ -9,9 +9,7 @@ use mainstay_proto::{
     internal::v1::{SetDrainRequest, SetDrainResponse},
     mainstay::v1::{NodeCertificate, NodeListener, NodeStatistics},
 };
-use tonic::Status;
-
-use crate::{
+use mainstay_server::{
     cluster::monitoring::{ClientSource, NodeSource},
     config::Config,
     drain::Drainer,
@@ -19,6 +17,7 @@ use crate::{
     runtime::{overload, process, tls},
     storage::raft_log::DiskSpace,
 };
+use tonic::Status;
 
 pub(super) struct OwnProcess {
     pub(super) started: Instant,

@@ -2,12 +2,11 @@
 
 use std::{io, path::Path, sync::Arc, time::Duration};
 
-use tokio::task::spawn_blocking;
-use tokio_util::sync::CancellationToken;
-
-use crate::{
+use mainstay_server::{
     cluster::control, config::Login, mqtt::auth::KnownPasswords, runtime::tasks::sleep_aligned,
 };
+use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
 
 /// The file in a data folder.
 const FILE: &str = "remembered-passwords";

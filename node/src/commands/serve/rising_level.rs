@@ -6,9 +6,7 @@
 use std::{convert::Infallible, time::Duration};
 
 use mainstay_core::state::replica::FeatureLevel;
-use tokio::time::{sleep, timeout};
-
-use crate::{
+use mainstay_server::{
     admin::ProbeState,
     cluster::{
         control,
@@ -16,6 +14,7 @@ use crate::{
     },
     mqtt::{listener::Gate, shards::Shards},
 };
+use tokio::time::{sleep, timeout};
 
 const POLL: Duration = Duration::from_millis(20);
 /// A level that has not risen by then is held back by a member that is down.

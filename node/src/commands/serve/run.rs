@@ -6,19 +6,19 @@ use std::{
     time::Duration,
 };
 
+use mainstay_server::{
+    config::Config,
+    runtime::tasks::lower_priority,
+    storage::{queued_messages, raft_log},
+};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::{Builder, Runtime};
 
 use super::{Options, lock, service_manager::ServiceManager};
-use crate::{
-    commands::serve::{
-        DataLock, Error, FileProblems,
-        signals::Signals,
-        start::{Runtimes, start},
-    },
-    config::Config,
-    runtime::tasks::lower_priority,
-    storage::{queued_messages, raft_log},
+use crate::commands::serve::{
+    DataLock, Error, FileProblems,
+    signals::Signals,
+    start::{Runtimes, start},
 };
 
 /// Threads of the runtime for other nodes (consensus, control, calls and opening links). A second one would be woken for every

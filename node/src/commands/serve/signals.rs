@@ -14,12 +14,11 @@ use std::{
     thread,
 };
 
+use mainstay_server::runtime::logging;
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
     sync::{oneshot, watch},
 };
-
-use crate::runtime::logging;
 
 /// What signals ask for. A clone hears the same.
 #[derive(Clone, Debug)]

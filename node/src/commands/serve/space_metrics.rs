@@ -4,8 +4,7 @@
 use std::{fmt::Write, sync::Arc};
 
 use mainstay_core::{ids::SpaceId, state::replica::Replica};
-
-use crate::cluster::monitoring::{
+use mainstay_server::cluster::monitoring::{
     ClusterTraffic, ClusterUsage, SpaceUsage, TrafficSource, UsageOrder, UsageRequest,
 };
 
@@ -139,7 +138,7 @@ mod tests {
     use mainstay_core::ids::ResourceId;
 
     use super::*;
-    use crate::cluster::monitoring::SpaceTraffic;
+    use mainstay_server::cluster::monitoring::SpaceTraffic;
 
     #[test]
     fn each_metric_shows_the_largest_values() {

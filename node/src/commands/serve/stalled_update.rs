@@ -2,9 +2,7 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use tokio::time::sleep;
-
-use crate::{
+use mainstay_server::{
     admin::ProbeState,
     cluster::raft::RaftHandle,
     config::Kubernetes,
@@ -13,6 +11,7 @@ use crate::{
         kubernetes::{ApiServer, Error},
     },
 };
+use tokio::time::sleep;
 
 const PERIOD: Duration = Duration::from_secs(3);
 

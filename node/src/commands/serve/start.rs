@@ -8,6 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mainstay_api::{ApiBuilder, ApiContext, NodeParts, apply};
 use mainstay_core::{
     cluster::{control::Config as ControlConfig, lease::LeaseEnd},
     forwarding::Assignment,
@@ -17,39 +18,14 @@ use mainstay_core::{
 };
 use mainstay_files::secret::SecretDirectory;
 use mainstay_proto::internal::v1::local_server::LocalServer;
-use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
-use tokio::{
-    runtime,
-    sync::{mpsc, watch},
-};
-use tokio_util::sync::CancellationToken;
-
-use crate::{
+use mainstay_server::{
     admin,
-    api::{ApiBuilder, ApiContext, NodeParts, apply},
     cluster::{
         control::{self, Driver, Inbox, Parts},
         links::{self, Hub, HubHandle},
         monitoring::{self, ActivitySource, TokenUses, TrafficSource},
         raft,
         transport::{self, Credentials, IncomingLink},
-    },
-    commands::{
-        serve::{
-            Error, api,
-            consensus::Consensus,
-            derived::{core_limits, quota_rates, space_limits, spool_limits},
-            first_login, first_token, full_queues,
-            mqtt_listeners::open_listeners,
-            node::{Node, claim_files},
-            node_services,
-            own_process::OwnProcess,
-            passwords, rising_level,
-            signals::Signals,
-            space_metrics::SpaceMetrics,
-            stalled_update, surplus_pod,
-        },
-        socket,
     },
     config::Config,
     drain::{self, Drainer},
@@ -68,6 +44,30 @@ use crate::{
         tls,
     },
     storage::{connection_log, queued_messages, raft_log, spools},
+};
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use tokio::{
+    runtime,
+    sync::{mpsc, watch},
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::commands::{
+    serve::{
+        Error, api,
+        consensus::Consensus,
+        derived::{core_limits, quota_rates, space_limits, spool_limits},
+        first_login, first_token, full_queues,
+        mqtt_listeners::open_listeners,
+        node::{Node, claim_files},
+        node_services,
+        own_process::OwnProcess,
+        passwords, rising_level,
+        signals::Signals,
+        space_metrics::SpaceMetrics,
+        stalled_update, surplus_pod,
+    },
+    socket,
 };
 
 /// Buckets of all histograms, in seconds: from a tenth of a millisecond to an election and more.

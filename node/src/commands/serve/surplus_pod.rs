@@ -5,9 +5,7 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use tokio::time::{Instant, sleep, sleep_until};
-
-use crate::{
+use mainstay_server::{
     cluster::{control, raft::RaftHandle},
     config::Kubernetes,
     runtime::{
@@ -16,6 +14,7 @@ use crate::{
         logging::Throttle,
     },
 };
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// How long a node asks that the quorum can do without. The drain takes about as long, so a restart is hardly delayed.
 const SHORT_PATIENCE: Duration = Duration::from_secs(4);

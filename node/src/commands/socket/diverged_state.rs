@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use mainstay_api::ClusterState;
 use mainstay_core::{
     state::{
         catalog::Change,
@@ -9,12 +10,8 @@ use mainstay_core::{
     },
     time::WallTime,
 };
+use mainstay_server::cluster::control::{self, Unavailable};
 use tonic::Status;
-
-use crate::{
-    api::ClusterState,
-    cluster::control::{self, Unavailable},
-};
 
 /// The last state of a diverged node, read-only. Reading it needs no leader, which such a node no longer has.
 #[derive(Debug)]

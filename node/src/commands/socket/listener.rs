@@ -6,19 +6,17 @@ use std::{
 };
 
 use hyper::body::Incoming;
+use mainstay_api::{ApiBindings, Origin, Peer};
+use mainstay_server::runtime::{
+    connection_slots::ConnectionSlots,
+    http_server::{self, IdleLimits},
+    tasks::{Kind, Tasks},
+};
 use tokio::net::UnixListener;
 
-use crate::{
-    api::{ApiBindings, Origin, Peer},
-    commands::socket::{
-        calls::{Error as ClientError, PATH_BYTES, socket_path},
-        released_paths,
-    },
-    runtime::{
-        connection_slots::ConnectionSlots,
-        http_server::{self, IdleLimits},
-        tasks::{Kind, Tasks},
-    },
+use crate::commands::socket::{
+    calls::{Error as ClientError, PATH_BYTES, socket_path},
+    released_paths,
 };
 
 /// A command asks at once and then goes away.

@@ -21,4 +21,4 @@ pub(crate) use seed_warnings::label_warnings;
 pub use seed_warnings::{access_warnings, name_warnings, route_warnings};
 pub use service::Service;
 
-pub use crate::api::apply::{SeedError, SeedFile};
+pub use mainstay_api::apply::{SeedError, SeedFile};

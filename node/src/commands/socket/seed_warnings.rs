@@ -1,11 +1,10 @@
 //! The warnings that the command line adds to the result of `node seed` and `apply`.
 
+use mainstay_api::apply::{SeedFile, SpaceTables};
 use mainstay_client::access::{parse_rule, registry_warning};
 use mainstay_core::limits::labels::label_warning;
 use mainstay_files::ca_limits;
 use mainstay_proto::internal::v1::{SeedResponse, Seeded};
-
-use crate::api::apply::{SeedFile, SpaceTables};
 
 /// What the API takes for a name.
 const NAME_CHARACTERS: usize = 50;

@@ -2,26 +2,24 @@
 
 use std::sync::Arc;
 
+use mainstay_api::{
+    ApiContext, apply,
+    backup::{self, BackupParts},
+    context::audit,
+    identity::caller::Subject,
+    transport::request_id,
+    usage,
+};
 use mainstay_proto::internal::v1::{
     BackupRequest, MeasureLogRequest, MeasureLogResponse, SeedRequest, SeedResponse, Seeded,
     UsageRequest, UsageResponse, local_server::Local,
 };
 use mainstay_proto::mainstay::v1::ListUsageRequest;
+use mainstay_server::cluster::{control, measure_log, monitoring::Observer, raft};
 use prost::Message;
 use tonic::{Code, Request, Response, Status};
 
-use crate::{
-    api::{
-        ApiContext, apply,
-        backup::{self, BackupParts},
-        context::audit,
-        identity::caller::Subject,
-        transport::request_id,
-        usage,
-    },
-    cluster::{control, measure_log, monitoring::Observer, raft},
-    commands::socket::diverged_state::DivergedState,
-};
+use crate::commands::socket::diverged_state::DivergedState;
 
 /// Keeps the audit lines of a large seed file short enough for log collectors.
 const AUDITED_PER_LINE: usize = 500;
@@ -41,7 +39,7 @@ impl Local for Service {
     async fn seed(&self, request: Request<SeedRequest>) -> Result<Response<SeedResponse>, Status> {
         let id = request_id::of(request.metadata()).to_owned();
         let (_, extensions, request) = request.into_parts();
-        let seeded = apply::seed_for_request(&self.context, request.toml, extensions).await;
+        let seeded = apply::seed(&self.context, request.toml, extensions).await;
         audit_seed(&seeded, &id);
         seeded.map(|seeded| Response::new(SeedResponse { seeded }))
     }

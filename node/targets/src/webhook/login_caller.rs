@@ -47,20 +47,12 @@ impl HttpCaller {
         (&self.endpoint.url.path, self.endpoint.url.query.as_deref())
     }
 
-    /// It follows no redirect, and the caller limits the time. The server may get the request twice.
+    /// Sends a request without following redirects; the caller limits the time. The server may get the request twice.
+    /// `status` is set as soon as it arrives, so also if the body is too large or never ends.
     ///
     /// # Errors
     /// Why there is no complete response of at most `max_bytes`.
     pub async fn call(
-        &self,
-        call: &HttpCall,
-        max_bytes: usize,
-    ) -> Result<Response<Vec<u8>>, String> {
-        self.call_with_status(call, max_bytes, &mut None).await
-    }
-
-    /// As [`Self::call`]. `status` is set as soon as it arrives, so also if the body is too large or never ends.
-    pub async fn call_with_status(
         &self,
         call: &HttpCall,
         max_bytes: usize,

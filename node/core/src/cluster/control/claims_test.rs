@@ -34,10 +34,7 @@ fn claims_and_stores_are_answered_to_their_shard() {
     world.request(
         0,
         1,
-        ControlRequest::Claim {
-            peer: Default::default(),
-            claim: claim.clone(),
-        },
+        ControlRequest::login(claim.clone(), Default::default()),
     );
     let epoch = claimed(&world).unwrap();
     let store = LoggedPublish {
@@ -92,13 +89,13 @@ fn claims_and_stores_are_answered_to_their_shard() {
     world.request(
         0,
         1,
-        ControlRequest::Claim {
-            peer: Default::default(),
-            claim: Claim {
+        ControlRequest::login(
+            Claim {
                 credential: Credential::Password(id(1)),
                 ..claim
             },
-        },
+            Default::default(),
+        ),
     );
     let is_refused = |e: &ShardEvent| {
         matches!(
@@ -119,10 +116,7 @@ fn a_proposed_claim_is_not_refused_since_it_may_still_change_the_session() {
     world.request(
         0,
         1,
-        ControlRequest::Claim {
-            peer: Default::default(),
-            claim: claim.clone(),
-        },
+        ControlRequest::login(claim.clone(), Default::default()),
     );
     world.advance(3_000);
     world.nodes[0].does.propose = true;
@@ -142,7 +136,7 @@ fn storm(clients: usize) -> TestCluster {
         claim.conn.slot = slot;
         claim.key.client_id = ClientId(slot.to_string().as_str().into());
         let peer = Default::default();
-        world.request(0, 1, ControlRequest::Claim { claim, peer });
+        world.request(0, 1, ControlRequest::login(claim, peer));
     }
     world
 }
@@ -196,14 +190,7 @@ fn a_storm_that_the_log_cannot_take_neither_fills_the_proposer_nor_reaches_the_l
 fn a_disconnect_is_answered_when_no_later_claim_finds_the_session_owned() {
     let (mut world, claim) = with_broker();
     let key = claim.key.clone();
-    world.request(
-        0,
-        1,
-        ControlRequest::Claim {
-            claim,
-            peer: Default::default(),
-        },
-    );
+    world.request(0, 1, ControlRequest::login(claim, Default::default()));
     let epoch = claimed(&world).unwrap();
     world.nodes[0].does.propose = false;
     let release = ControlRequest::Release {
@@ -247,7 +234,7 @@ fn check_handover_timeout(scale: u32) {
         let mut claim = claim.clone();
         claim.conn.slot = slot;
         let peer = Default::default();
-        world.request(0, 1, ControlRequest::Claim { claim, peer });
+        world.request(0, 1, ControlRequest::login(claim, peer));
     }
     let steps = |world: &mut TestCluster| {
         let step = |(_, event)| match event {

@@ -103,14 +103,7 @@ fn times_of_ends(plant: Option<ControlBug>) -> Vec<WallTime> {
         ..claim
     };
     let key = claim.key.clone();
-    world.request(
-        0,
-        1,
-        ControlRequest::Claim {
-            claim,
-            peer: Default::default(),
-        },
-    );
+    world.request(0, 1, ControlRequest::login(claim, Default::default()));
     let events = world.nodes[0].events.iter();
     let mut claimed = events.filter_map(|(_, event)| match event {
         ShardEvent::Claimed { epoch, .. } => Some(*epoch),

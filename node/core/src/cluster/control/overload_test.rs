@@ -165,7 +165,7 @@ fn cut(claim: &Claim, connections: usize) -> Vec<ControlRequest> {
 
 fn claim_request(claim: &Claim) -> ControlRequest {
     let (claim, peer) = (claim.clone(), Default::default());
-    ControlRequest::Claim { claim, peer }
+    ControlRequest::login(claim, peer)
 }
 
 fn connect(world: &mut TestCluster, n: usize, claim: &Claim) -> Epoch {

@@ -98,14 +98,8 @@ impl Scenario {
 
     fn claim(&mut self, claim: Claim) -> Epoch {
         self.world.clear();
-        self.world.request(
-            0,
-            1,
-            ControlRequest::Claim {
-                claim,
-                peer: Default::default(),
-            },
-        );
+        self.world
+            .request(0, 1, ControlRequest::login(claim, Default::default()));
         let events = self.world.nodes[0].events.iter();
         let mut epochs = events.filter_map(|(_, event)| match event {
             ShardEvent::Claimed { epoch, .. } => Some(*epoch),
@@ -430,14 +424,9 @@ fn on_full_disks_old_sessions_go_on_and_new_ones_are_refused() {
     new.conn.slot = 9;
     scenario.world.clear();
     let claim = new.clone();
-    scenario.world.request(
-        0,
-        1,
-        ControlRequest::Claim {
-            claim,
-            peer: Default::default(),
-        },
-    );
+    scenario
+        .world
+        .request(0, 1, ControlRequest::login(claim, Default::default()));
     let events = &scenario.world.nodes[0].events;
     let refused = |(_, event): &(_, ShardEvent)| matches!(event, ShardEvent::ClaimFailed { why, .. } if *why == CloseReason::DiskFull);
     assert!(events.iter().any(refused), "{events:?}");

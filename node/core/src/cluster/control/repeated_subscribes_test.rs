@@ -31,7 +31,7 @@ impl Scenario {
         let session = Some(world.nodes[1].control.config.session_limits).into();
         let (principal, peer) = (claim.key.principal, Default::default());
         let claim = Claim { session, ..claim };
-        world.request(1, 1, ControlRequest::Claim { claim, peer });
+        world.request(1, 1, ControlRequest::login(claim, peer));
         let epoch = (world.nodes[1].events.iter()).find_map(|(_, event)| match event {
             ShardEvent::Claimed { epoch, .. } => Some(*epoch),
             _ => None,

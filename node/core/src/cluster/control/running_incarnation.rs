@@ -35,7 +35,7 @@ use crate::{
             routing::Routing,
         },
         proposer::ProposerFull,
-        shard_messages::{ControlRequest, KeptSubscriptions, LoginClaim, RequestId, ShardEvent},
+        shard_messages::{ControlRequest, KeptSubscriptions, RequestId, ShardEvent},
     },
     ids::{Epoch, Incarnation, Index, LogPosition, NodeSet, NodeSlot, ShardId, ShardSet},
     protocol::{reason::CloseReason, topic::HashKey},
@@ -185,16 +185,6 @@ impl RunningIncarnation {
         let result = match request {
             ControlRequest::TableAdopted(index) => {
                 self.routing.handle_adopted(shard, index);
-                Ok(())
-            }
-            ControlRequest::Claim { claim, peer } => {
-                let login = LoginClaim {
-                    claim,
-                    peer,
-                    grant: None,
-                    arrival: None,
-                };
-                self.claims.add(context, login);
                 Ok(())
             }
             ControlRequest::Login(login) => {

@@ -208,9 +208,6 @@ impl Grantor {
         Some(LeaseDecision::Confirm { id })
     }
 
-    /// Stays for compatibility, and does nothing: a node that is the whole cluster never ends itself.
-    pub fn renew_single_node(&mut self, _now: Moment) {}
-
     /// The nodes that the leader has to end, for `run_leader_duties` of control. They get no further lease.
     pub fn nodes_to_end(&mut self, now: Moment) -> Vec<(NodeId, Incarnation)> {
         if self.term.is_none() {

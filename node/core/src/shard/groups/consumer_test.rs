@@ -45,7 +45,12 @@ impl Rig {
             canonical: vec![filter("#")],
             aliased: Vec::new(),
         };
-        groups.create(SPOOL, broker().space, &Arc::new(name));
+        groups.create(
+            crate::state::groups::LoginKind::Backend,
+            SPOOL,
+            broker().space,
+            &Arc::new(name),
+        );
         spools.create(SPOOL.partition(), broker().space);
         // Chunks of a few records.
         let limits = SpoolLimits {

@@ -79,7 +79,7 @@ impl Shard {
             let listed = member.connection.map(|listed| listed.address.subscription);
             if group
                 .name
-                .admit_granted(key, self.access.grant(slot), &table.catalog)
+                .admit(key, self.access.grant(slot), &table.catalog)
                 .is_err()
             {
                 suspended.extend((!is_suspended).then(|| asked.clone()));

@@ -39,14 +39,11 @@ impl GroupName {
         self.asked.as_str().split('/').nth(1).unwrap_or_default()
     }
 
+    /// `grant` is what the login has granted to the session.
+    ///
     /// # Errors
     /// The rules do not let this session receive the group's messages.
-    pub fn admit(&self, key: &SessionKey, catalog: &Catalog) -> Result<(), JoinDenial> {
-        self.admit_granted(key, None, catalog)
-    }
-
-    /// With what the login has granted to the session.
-    pub(crate) fn admit_granted(
+    pub(crate) fn admit(
         &self,
         key: &SessionKey,
         grant: Option<&Arc<SessionGrant>>,

@@ -93,12 +93,7 @@ impl Groups {
         self.groups.iter().map(|(spool, group)| (*spool, &**group))
     }
 
-    /// The group of back ends with this name.
-    pub fn named(&self, space: &SpaceId, name: &GroupName) -> Option<SpoolId> {
-        self.named_for(LoginKind::Backend, space, name)
-    }
-
-    pub fn named_for(&self, kind: LoginKind, space: &SpaceId, name: &GroupName) -> Option<SpoolId> {
+    pub fn named(&self, kind: LoginKind, space: &SpaceId, name: &GroupName) -> Option<SpoolId> {
         let own = self.spaces.get(space)?;
         own.names[kind as usize].get(name).copied()
     }
@@ -106,7 +101,7 @@ impl Groups {
     /// The kinds of login that each have a group with this name.
     pub fn kinds_named(&self, space: &SpaceId, name: &GroupName) -> Vec<LoginKind> {
         let mut kinds = vec![LoginKind::Backend, LoginKind::Device, LoginKind::Anonymous];
-        kinds.retain(|kind| self.named_for(*kind, space, name).is_some());
+        kinds.retain(|kind| self.named(*kind, space, name).is_some());
         kinds
     }
 
@@ -202,13 +197,8 @@ impl Groups {
         own.filter_map(|spool| Some((*spool, self.get(*spool)?)))
     }
 
-    /// [`Self::create_for`] back ends.
-    pub fn create(&mut self, spool: SpoolId, space: SpaceId, name: &Arc<GroupName>) -> bool {
-        self.create_for(LoginKind::Backend, spool, space, name)
-    }
-
     /// Creates a group, which must get its first member next. Returns `false` at [`SPACE_GROUPS`].
-    pub fn create_for(
+    pub fn create(
         &mut self,
         kind: LoginKind,
         spool: SpoolId,
@@ -380,9 +370,8 @@ impl Groups {
                 name,
                 consumer,
             } => {
-                let is_new =
-                    self.get(spool).is_none() && self.named_for(kind, &space, &name).is_none();
-                if !is_new || !self.create_for(kind, spool, space, &name) {
+                let is_new = self.get(spool).is_none() && self.named(kind, &space, &name).is_none();
+                if !is_new || !self.create(kind, spool, space, &name) {
                     return Err("a group comes once, within the limit of its space");
                 }
                 self.set_consumer(spool, consumer);

@@ -20,15 +20,14 @@ use crate::{
     time::{ClusterTime, WallTime},
 };
 
-/// Its serde form is that of 0.3.0, without user name and body. Spools store it with [`Self::encode`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A message or connection event that waits for an integration. Spools store it with [`Self::encode`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IntegrationRecord<'a> {
     /// When it was published, on the clock of the publisher's node.
     pub at: WallTime,
     /// The device that published or connected; `None` for a registry or broker.
     pub device: Option<ResourceId>,
     /// The user that published or connected, from feature level 8 on.
-    #[serde(skip)]
     pub username: &'a str,
     /// Empty for a message of the API or of a bridge.
     pub client_id: &'a str,
@@ -37,17 +36,13 @@ pub struct IntegrationRecord<'a> {
     pub qos: QoS,
     pub is_retained: bool,
     /// Its expiry is the publisher's interval. Empty for an event.
-    #[serde(skip)]
     pub body: BodyRef<'a>,
     pub event: Option<ConnectionEvent>,
     /// Of a dead letter, also after it was replayed.
-    #[serde(borrow)]
     pub failure: Option<Failure<'a>>,
     /// Takes the place of the hash of the [key](Self::key).
-    #[serde(skip)]
     pub assigned_key: Option<u64>,
     /// If a stream keeps the message.
-    #[serde(skip)]
     pub provenance: Option<Provenance>,
 }
 

@@ -52,7 +52,7 @@ impl Replica {
     }
 
     pub(super) fn admit(&self, group: &GroupName, key: &SessionKey) -> Result<(), JoinDenial> {
-        group.admit_granted(key, self.grant_of(key), &self.catalog)
+        group.admit(key, self.grant_of(key), &self.catalog)
     }
 
     pub(super) fn set_grant(&mut self, key: &Arc<SessionKey>, grant: Option<&Arc<SessionGrant>>) {

@@ -388,7 +388,7 @@ impl Replica {
             .chain(wills)
             .chain(
                 self.spools
-                    .records_with(data)
+                    .records(data)
                     .map(|record| Ok(Record::Spool(record?))),
             )
             .chain(self.groups.records().map(Record::Group).map(Ok))

@@ -34,5 +34,5 @@ pub use reader::SpoolReader;
 pub(in crate::state) use record::device_of;
 pub use record::{Block, SpoolRecord};
 pub(in crate::state) use restore::ReadChunk;
-pub use restore::{ChunkData, Record};
+pub use restore::Record;
 pub use spools::{AtLimit, HeldPartitions, SpoolChanges, Spools};

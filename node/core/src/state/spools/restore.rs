@@ -13,13 +13,6 @@ use crate::{
     },
 };
 
-/// Whether the records carry the data of chunks, or only name them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ChunkData {
-    Omitted,
-    Included,
-}
-
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Record(Kind);
 
@@ -46,13 +39,8 @@ enum Kind {
 pub(in crate::state) type ReadChunk = fn(&Chunk) -> Result<bytes::Bytes, ChunkReadError>;
 
 impl Spools {
-    /// Reads one chunk at a time, if any.
-    pub fn records(&self, data: ChunkData) -> impl Iterator<Item = Result<Record, ChunkReadError>> {
-        self.records_with((data == ChunkData::Included).then_some(Chunk::read as ReadChunk))
-    }
-
-    /// Chunks have their data if there is a function to read it.
-    pub(in crate::state) fn records_with(
+    /// Chunks have their data if there is a function to read it, which gets one chunk at a time.
+    pub(in crate::state) fn records(
         &self,
         read: Option<ReadChunk>,
     ) -> impl Iterator<Item = Result<Record, ChunkReadError>> {

@@ -52,27 +52,3 @@ pub use refused::is_refused;
 pub use server::{ClusterListener, IncomingLink};
 pub use stream::Stream;
 pub use untrusted::UntrustedPeer;
-
-/// One log line a minute for each subject.
-#[deprecated = "use `runtime::logging::Throttle::per_minute`"]
-#[derive(Debug)]
-pub struct Repeats(crate::runtime::logging::Throttle);
-
-#[expect(deprecated, reason = "it is part of the interface of 0.2.0")]
-impl Repeats {
-    pub const fn new() -> Self {
-        Self(crate::runtime::logging::Throttle::per_minute())
-    }
-
-    /// If a line may be written now, the number of lines that were suppressed before it.
-    pub fn take(&self, subject: &str) -> Option<u64> {
-        self.0.take(subject)
-    }
-}
-
-#[expect(deprecated, reason = "it is part of the interface of 0.2.0")]
-impl Default for Repeats {
-    fn default() -> Self {
-        Self::new()
-    }
-}

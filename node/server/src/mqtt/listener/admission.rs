@@ -738,5 +738,5 @@ fn hand_over(
         arrival: accepted.arrival,
         place: Box::new(place),
     };
-    shards.hand_over_admitted(handover, accepted.seat, Some(admission));
+    shards.hand_over(handover, accepted.seat, Some(admission));
 }

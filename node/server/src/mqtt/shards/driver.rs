@@ -215,7 +215,7 @@ impl Driver {
             .is_some_and(|deadline| deadline <= self.now)
         {
             let unsent = |slot: u32| self.conns.get(slot as usize)?.as_ref()?.unsent_bytes();
-            self.core.handle_tick_with_sockets(self.now, &unsent);
+            self.core.handle_tick(self.now, &unsent);
         }
         self.handle_arrivals(arrivals);
     }
@@ -426,12 +426,10 @@ impl Driver {
             .of_shard(usize::from(self.id.0), principal.space);
         let (client, listener) = (handover.client, handover.listener);
         let layers = Layers::new(handover.tls, handover.websocket);
-        let id = match self.core.handle_granted_login(
-            self.now,
-            handover.login,
-            handover.grant,
-            arrival,
-        ) {
+        let id = match self
+            .core
+            .handle_login(self.now, handover.login, handover.grant, arrival)
+        {
             Ok(id) => id,
             Err(why) => {
                 tracing::debug!(%client, client_id = &*client_id.0, why = why.label(), "login refused");

@@ -290,11 +290,7 @@ impl Shards {
     }
 
     /// Hands a connection that has logged in to its shard.
-    pub fn hand_over(&self, handover: Handover, seat: ShardSeat) {
-        self.hand_over_admitted(handover, seat, None);
-    }
-
-    pub(crate) fn hand_over_admitted(
+    pub(crate) fn hand_over(
         &self,
         handover: Handover,
         seat: ShardSeat,

@@ -122,7 +122,7 @@ fn log_in(shards: &Shards) -> TcpStream {
         space: 1,
     };
     let seat = shards.seat(&principal(), &limits, || false).unwrap();
-    shards.hand_over(handover, seat);
+    shards.hand_over(handover, seat, None);
     client
 }
 
@@ -131,7 +131,8 @@ async fn serve(shards: &Shards, requests: &mut mpsc::Receiver<(ShardId, ControlR
     loop {
         let (_, request) = requests.recv().await.unwrap();
         match request {
-            ControlRequest::Claim { claim, .. } => {
+            ControlRequest::Login(login) => {
+                let claim = login.claim;
                 let claimed = ShardEvent::Claimed {
                     conn: claim.conn,
                     epoch: Epoch(LogPosition(100)),

@@ -39,11 +39,6 @@ pub(super) fn fetched() {
     metrics::counter!(FETCHED).increment(1);
 }
 
-/// Sets the number of files that wait for a repair. Released in 0.3.0; a node's stores add their shares instead.
-pub fn missing(chunks: usize) {
-    missing_gauge().set(u32::try_from(chunks).unwrap_or(u32::MAX));
-}
-
 pub(super) fn missing_gauge() -> Gauge {
     metrics::gauge!(MISSING)
 }

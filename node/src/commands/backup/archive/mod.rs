@@ -14,6 +14,7 @@ use std::{
 use bytes::Bytes;
 use mainstay_core::time::WallTime;
 use mainstay_proto::mainstay::v1::BackupDescription;
+use mainstay_server::storage::backup_file;
 use tokio::runtime::Handle;
 
 use self::{
@@ -34,7 +35,6 @@ use super::{
     progress,
     store::{Object, Store},
 };
-use crate::storage::backup_file;
 
 /// More unknown objects than this are only counted.
 const NAMED_UNKNOWN: usize = 5;

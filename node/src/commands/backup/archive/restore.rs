@@ -3,6 +3,10 @@
 use std::{path::Path, thread};
 
 use mainstay_core::time::WallTime;
+use mainstay_server::{
+    cluster::raft::Replay,
+    storage::backup_file::{Description, StateDigest},
+};
 use tokio::runtime::Handle;
 
 use super::{
@@ -10,14 +14,10 @@ use super::{
     inventory::{Goal, Plan},
     made_at,
 };
-use crate::{
-    cluster::raft::Replay,
-    commands::backup::{
-        BackupSummary, Error, RestoredBackup,
-        load::{self, Backup},
-        progress::{self, Progress},
-    },
-    storage::backup_file::{Description, StateDigest},
+use crate::commands::backup::{
+    BackupSummary, Error, RestoredBackup,
+    load::{self, Backup},
+    progress::{self, Progress},
 };
 
 /// A day has thousands of small segments, and each takes a round trip.

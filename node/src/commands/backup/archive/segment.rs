@@ -5,12 +5,10 @@ use std::io::{self, Read, Write};
 use bytes::{Buf, Bytes};
 use flate2::{Compression, read::MultiGzDecoder, write::GzEncoder};
 use mainstay_core::time::WallTime;
+use mainstay_server::storage::backup_file::{StateDigest, StateHasher};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    commands::backup::encryption::invalid,
-    storage::backup_file::{StateDigest, StateHasher},
-};
+use crate::commands::backup::encryption::invalid;
 
 const FORMAT: u32 = 1;
 /// Far above what a follower writes, so that a foreign object cannot exhaust the memory.

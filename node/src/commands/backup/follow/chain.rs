@@ -6,15 +6,13 @@ use std::{
 };
 
 use mainstay_core::time::WallTime;
+use mainstay_server::runtime::tasks::clock;
 
 use super::open_segment::{MAX_MARK_DISTANCE, OVERLAP_ENTRIES, OpenSegment};
-use crate::{
-    commands::backup::{
-        Archive, Error,
-        archive::{History, Mark, Segment, made_at},
-        progress,
-    },
-    runtime::tasks::clock,
+use crate::commands::backup::{
+    Archive, Error,
+    archive::{History, Mark, Segment, made_at},
+    progress,
 };
 
 const BASE_INTERVAL: Duration = Duration::from_secs(24 * 3600);

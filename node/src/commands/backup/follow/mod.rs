@@ -20,6 +20,7 @@ use mainstay_core::time::WallTime;
 use mainstay_proto::mainstay::v1::{
     ConfirmFollowerRequest, FollowBackupRequest, FollowBackupResponse,
 };
+use mainstay_server::runtime::{causes::WithCauses, tasks::clock};
 use tokio::{
     runtime::Handle,
     signal::unix::{SignalKind, signal},
@@ -38,7 +39,6 @@ use super::{
     archive::{History, Mark, announce_rollback, is_rolled_back},
     progress::{self, RepeatedWarning},
 };
-use crate::runtime::{causes::WithCauses, tasks::clock};
 
 /// A node sends two marks a second, and gives up after three seconds without a quorum.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);

@@ -7,6 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use http::{Request, header};
+use mainstay_server::runtime::tasks::clock;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rusty_s3::Credentials;
 use tokio::runtime::Handle;
@@ -15,7 +16,6 @@ use super::{
     failure::Failure,
     http::{Server, domain_of, variable},
 };
-use crate::runtime::tasks::clock;
 
 /// So that no request is signed with credentials that expire on its way.
 const RENEWAL_MARGIN_SECONDS: i64 = 5 * 60;

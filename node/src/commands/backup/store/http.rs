@@ -13,10 +13,9 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use mainstay_client::api::authorities;
 use mainstay_outbound::{Address, AddressPolicy, Proxy, ProxyVariables, STEP_TIMEOUT, Stream, tls};
+use mainstay_server::runtime::causes::WithCauses;
 use rustls::ClientConfig;
 use tokio::{runtime::Handle, task::block_in_place, time::timeout};
-
-use crate::runtime::causes::WithCauses;
 
 /// For the start of a response, and for each further piece of it.
 const TIMEOUT: Duration = Duration::from_secs(30);

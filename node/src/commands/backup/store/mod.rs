@@ -14,13 +14,13 @@ use std::{
 };
 
 use mainstay_files::atomic::{self, AtomicFile, Durability};
+use mainstay_server::runtime::random;
 use tokio::runtime::Handle;
 
 use super::{
     Error,
     destination::{ABANDONED_AFTER, PART},
 };
-use crate::runtime::random;
 
 /// An object, by its name below the prefix or directory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,6 +9,7 @@ use std::{
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::{Buf, Bytes};
 use http::{Method, Request, header};
+use mainstay_server::runtime::random;
 use md5::{Digest, Md5};
 use rusty_s3::{
     Credentials, S3Action, UrlStyle,
@@ -22,7 +23,6 @@ use super::{
     failure::Failure,
     http::{Response, Server, domain_of, variable},
 };
-use crate::runtime::random;
 
 const ATTEMPTS: u32 = 5;
 /// Doubled after each attempt.

@@ -135,12 +135,7 @@ async fn execute_by_hand(
 }
 
 /// Creates what is missing, as an admin of all folders. Returns a row for each entry of the file.
-pub fn seed(context: &ApiContext, text: String) -> BoxFuture<'_, Result<Vec<Seeded>, Status>> {
-    seed_for_request(context, text, Extensions::new())
-}
-
-/// As [`seed`], with the extensions of the request that asks for it.
-pub fn seed_for_request(
+pub fn seed(
     context: &ApiContext,
     text: String,
     extensions: Extensions,

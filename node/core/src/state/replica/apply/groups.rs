@@ -36,7 +36,7 @@ impl Replica {
             true => LoginKind::of(&key.principal, &self.catalog),
             false => LoginKind::Backend,
         };
-        let existing = self.groups.named_for(kind, &space, name);
+        let existing = self.groups.named(kind, &space, name);
         if let Some(before) = self.groups.membership(&key, &name.asked)
             && Some(before) != existing
         {
@@ -45,7 +45,7 @@ impl Replica {
         let spool = existing.unwrap_or(SpoolId(step.position));
         if existing.is_none() {
             if self.is_at_group_limit(&key.principal, kind)
-                || !self.groups.create_for(kind, spool, space, name)
+                || !self.groups.create(kind, spool, space, name)
             {
                 return Outcome::Unchanged;
             }

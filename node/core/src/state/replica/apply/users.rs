@@ -53,10 +53,9 @@ impl Replica {
         };
         let mut denied = Vec::new();
         for (spool, group) in space.iter().flat_map(|space| self.groups.of_space(space)) {
-            let members = group
-                .members
-                .keys()
-                .filter(|key| is_affected(key) && group.name.admit(key, &self.catalog).is_err());
+            let members = group.members.keys().filter(|key| {
+                is_affected(key) && group.name.admit(key, None, &self.catalog).is_err()
+            });
             denied.extend(members.map(|key| (spool, Arc::clone(key))));
         }
         for (spool, key) in denied {

@@ -138,7 +138,7 @@ impl Checker {
             .call(credentials)
             .map_err(ServiceRefusal::refused)?;
         let response = caller
-            .call_with_status(&call, RESPONSE_BYTES, status)
+            .call(&call, RESPONSE_BYTES, status)
             .await
             .map_err(ServiceRefusal::failed)?;
         let username = self.names_by_client_id.then_some(credentials.username);

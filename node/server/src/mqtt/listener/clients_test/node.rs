@@ -364,10 +364,7 @@ impl Control {
         let answer = |event| self.shards.push_event(shard, event);
         match request {
             ControlRequest::Login(login) => {
-                let (claim, peer) = (login.claim, login.peer);
-                self.handle(shard, ControlRequest::Claim { claim, peer });
-            }
-            ControlRequest::Claim { claim, .. } => {
+                let claim = login.claim;
                 self.epoch += 1;
                 let epoch = Epoch(LogPosition::new(Index(self.epoch), 0));
                 answer(ShardEvent::Claimed {
