@@ -160,18 +160,13 @@ pub enum ControlRequest {
 impl ControlRequest {
     /// Whether it does nothing but add a command to the work lane.
     pub fn only_proposes(&self) -> bool {
-        matches!(
-            self,
-            Self::Claim { .. }
-                | Self::Login(_)
-                | Self::Release { .. }
-                | Self::Publish { .. }
-                | Self::PublishAdmitted { .. }
-                | Self::UpdateSession { .. }
-                | Self::Append { .. }
-                | Self::Progress { .. }
-                | Self::Several(_)
-        )
+        matches!(self, |Self::Login(_)| Self::Release { .. }
+            | Self::Publish { .. }
+            | Self::PublishAdmitted { .. }
+            | Self::UpdateSession { .. }
+            | Self::Append { .. }
+            | Self::Progress { .. }
+            | Self::Several(_))
     }
 }
 
