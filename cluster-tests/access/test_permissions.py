@@ -207,13 +207,6 @@ def test_user_names_and_attributes_are_not_wildcards(broker):
     assert delivered(broker.client(broker.own), client, "u/a/x", "s/a", "s", "m//x") == []
 
 
-def test_a_user_name_with_a_slash_matches(broker):
-    """https://github.com/eclipse-mosquitto/mosquitto/issues/3520"""
-    user = broker.user("test/1", "--attribute", "site=north", *rules("allow all ${username}/at-${attr.site}/#"))
-    assert may_publish(broker, user, "test/1/at-north/x")
-    assert not may_publish(broker, user, "test/2/at-north/x")
-
-
 def test_the_client_id_of_an_anonymous_client_is_expanded(broker):
     """https://github.com/vernemq/vernemq/issues/132"""
     broker.cli("user", "add", "--anonymous", *rules("allow all c/${clientid}", "allow all u/${username}"))

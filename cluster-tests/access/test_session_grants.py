@@ -166,9 +166,9 @@ def test_a_name_with_topic_characters_logs_in_and_is_no_wildcard(broker, service
     assert code(broker, name) == (BAD_CREDENTIAL if "/" in name else 0)
     status, out, _ = broker.run("issuer", "test", "backend", "--username", name, "--password", login(broker, name).password)
     assert (status == 1 and "--allow-slash-in-names" in out) if "/" in name else status == 0
-    assert "admits names with /" in str(set_issuer(broker, service, "--role", "own", "--allow-slash-in-names")["warnings"])
+    assert not set_issuer(broker, service, "--role", "own", "--allow-slash-in-names").get("warnings")
     set_issuer(broker, service, "--role", "own")
-    assert broker.client(login(broker, name)).subscribe("users/#") == [1 if "/" in name else 0x80]
+    assert broker.client(login(broker, name)).subscribe("users/#") == [0x80]
     set_issuer(broker, service, "--role", "own", "--strict-attributes")
     assert code(broker, name) == (BAD_CREDENTIAL if "/" in name else 0)
 
@@ -190,10 +190,10 @@ def test_an_issuer_of_a_release_admits_a_slash_until_its_file_refuses_it(service
         status, _, err = cluster.run("import", tmp_path / "export", "--dry-run")
         assert status == 0, err
         status, out, err = cluster.run("apply", file)
-        assert status == 0 and "0 updated" in out and "admits names with /" in err
+        assert status == 0 and "0 updated" in out, err
         assert code(broker, "ann/door") == 0
         file.write_text(text + "http.allow_slash_in_names = false\n")
-        assert cluster.run("apply", file)[2].count("with /") == 1 and code(broker, "ann/door") == BAD_CREDENTIAL
+        assert cluster.run("apply", file)[0] == 0 and code(broker, "ann/door") == BAD_CREDENTIAL
         file.write_text(text)
         assert "0 updated" in cluster.run("apply", file)[1]
 

@@ -103,7 +103,10 @@ fn naive_read(principal: &Principal, topic: &str) -> bool {
         return true;
     }
     if levels.len() < 3 {
-        return levels.len() == 2 && levels[0] == "$presence";
+        return match principal.actor {
+            Actor::Device(own) => levels == ["$presence", own.as_str()],
+            _ => levels.len() == 2 && levels[0] == "$presence",
+        };
     }
     match principal.actor {
         Actor::Device(own) => {

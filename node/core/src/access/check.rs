@@ -6,7 +6,7 @@ use crate::{
     access::{StreamFilter, publish::publish, subscribe::subscribe},
     ids::{ClientId, Principal, SpaceId},
     protocol::topic::{self, TopicFilter, TopicName},
-    state::catalog::{Catalog, Decision, Permissions, Rule, RuleAction},
+    state::catalog::{AllowedSlashes, Catalog, Decision, Permissions, Rule, RuleAction},
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,17 +68,7 @@ pub fn check_with(
     let Some(permissions) = permissions else {
         return Ok(AccessCheck::denied("only users have rules"));
     };
-    let check = match action {
-        RuleAction::Read => check_read(catalog, principal, &permissions, &TopicFilter::new(topic)?),
-        RuleAction::Join => Some(check_join(catalog, principal, &permissions, topic)),
-        RuleAction::Publish | RuleAction::All => {
-            let (topic, mut scratch) = (TopicName::new(topic)?, String::new());
-            let permit = publish(principal, topic.as_str(), catalog, &mut scratch);
-            permit.map(|permit| {
-                AccessCheck::of(permissions.decide(RuleAction::Publish, permit.topic()))
-            })
-        }
-    };
+    let check = check_action(catalog, principal, &permissions, action, topic)?;
     Ok(match (check, principal.space) {
         _ if catalog.is_disabled(principal) => {
             AccessCheck::denied("the user or its registry is disabled")
@@ -87,12 +77,46 @@ pub fn check_with(
             if permissions.has_granted_rules() && matches!(check.rule, Some((None, ..))) {
                 check.reason = check.reason.replacen("of the user", "of the login", 1);
             }
+            if !check.is_allowed {
+                let lenient = permissions.with_slashes(AllowedSlashes::All);
+                let other = check_action(catalog, principal, &lenient, action, topic)?;
+                if let Some((_, _, rule)) = other.and_then(|other| other.rule)
+                    && rule.is_allowed
+                    && let Some(name) = lenient.placeholder_with_slash(&rule)
+                {
+                    check.reason = format!(
+                        "{}; {rule} is skipped, since the value of ${{{name}}} contains /",
+                        check.reason
+                    );
+                }
+            }
             check
         }
         (None, SpaceId::Broker(_)) => AccessCheck::denied("the topic is reserved"),
         (None, SpaceId::Registry(_)) => AccessCheck::denied(
             "a registry's user is limited to the topics of the registry's own login",
         ),
+    })
+}
+
+/// `None` if no rule could allow it.
+fn check_action(
+    catalog: &Catalog,
+    principal: &Principal,
+    permissions: &Permissions,
+    action: RuleAction,
+    topic: &str,
+) -> Result<Option<AccessCheck>, topic::Error> {
+    Ok(match action {
+        RuleAction::Read => check_read(catalog, principal, permissions, &TopicFilter::new(topic)?),
+        RuleAction::Join => Some(check_join(catalog, principal, permissions, topic)),
+        RuleAction::Publish | RuleAction::All => {
+            let (topic, mut scratch) = (TopicName::new(topic)?, String::new());
+            let permit = publish(principal, topic.as_str(), catalog, &mut scratch);
+            permit.map(|permit| {
+                AccessCheck::of(permissions.decide(RuleAction::Publish, permit.topic()))
+            })
+        }
     })
 }
 

@@ -245,7 +245,11 @@ fn rights(registry: ResourceId, actor: Actor, form: TopicForm) -> Vec<RightPatte
             "$monitoring".to_owned(),
             "/+/json".to_owned(),
         ));
-        rights.push(right("$presence", "$presence".to_owned(), "/+".to_owned()));
+        rights.push(right(
+            "$presence",
+            "$presence".to_owned(),
+            format!("/{whose}"),
+        ));
     }
     rights
 }

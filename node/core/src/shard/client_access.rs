@@ -21,6 +21,7 @@ use crate::{
     },
     state::catalog::{
         Catalog, Credential, PacketFlags, Permissions, RuleAction, SerialHash, SessionGrant,
+        other_devices::{MONITORING, PRESENCE, is_of_other},
     },
     time::Moment,
 };
@@ -204,16 +205,25 @@ impl Shard {
         }
     }
 
-    /// Checks a user's deliveries from now on, unless it may read all of these filters.
+    /// Checks a client's deliveries from now on, unless it may read all of these filters.
     pub(super) fn check_reads_of<'a>(
         &mut self,
         slot: u32,
-        filters: impl Iterator<Item = &'a TopicFilter>,
+        mut filters: impl Iterator<Item = &'a TopicFilter>,
     ) {
-        if let Some(access) = self.access.get_mut(slot)
+        let connection = self.connections.get_mut(slot);
+        let Some(connection) = connection.filter(|one| !one.has(Flag::ChecksReads)) else {
+            return;
+        };
+        let principal = connection.key.principal;
+        if !principal.is_user() {
+            let covers_others = filters.any(|filter| {
+                is_of_other(&principal, MONITORING, filter.as_str())
+                    || is_of_other(&principal, PRESENCE, filter.as_str())
+            });
+            connection.set(Flag::ChecksReads, covers_others);
+        } else if let Some(access) = self.access.get_mut(slot)
             && let Some(permissions) = &access.permissions
-            && let Some(connection) = self.connections.get_mut(slot)
-            && !connection.has(Flag::ChecksReads)
             && !permissions.reads_all(filters)
         {
             let mut hasher = self.settings.hash.build_hasher();
@@ -235,11 +245,14 @@ impl Shard {
     fn check_receivers(&mut self, topic: &str) {
         let mut last = None;
         self.subscriptions.receivers.retain(|slot| {
-            let is_checked = self
-                .connections
-                .get(*slot)
-                .is_some_and(|connection| connection.has(Flag::ChecksReads));
-            let Some(access) = self.access.get(*slot).filter(|_| is_checked) else {
+            let connection = self.connections.get(*slot);
+            let Some(connection) = connection.filter(|one| one.has(Flag::ChecksReads)) else {
+                return true;
+            };
+            if !connection.key.principal.is_user() {
+                return !is_of_other(&connection.key.principal, PRESENCE, topic);
+            }
+            let Some(access) = self.access.get(*slot) else {
                 return true;
             };
             if let Some((class, is_allowed)) = last

@@ -18,7 +18,7 @@ use crate::{
         connection::{Flag, MessageSource},
     },
     state::{
-        catalog::{DeviceTopic, TopicForm},
+        catalog::{DeviceTopic, TopicForm, other_devices::MONITORING},
         replica::Delivery,
     },
     time::Moment,
@@ -62,6 +62,9 @@ impl Shard {
             delivery.source.publisher,
         );
         self.exclude_unreadable(message.topic);
+        if self.subscriptions.has_checked_receivers && message.topic.starts_with(MONITORING) {
+            return self.deliver_monitoring(space, message, delivery);
+        }
         self.deliver_to_receivers(space, delivery, message, "");
         if self.subscriptions.has_aliases(space) {
             self.deliver_by_aliases(space, message, delivery);
@@ -99,7 +102,7 @@ impl Shard {
 
     /// Gives the message to the sessions that were just matched.
     #[inline]
-    fn deliver_to_receivers(
+    pub(super) fn deliver_to_receivers(
         &mut self,
         space: u32,
         delivery: &mut LocalDelivery,

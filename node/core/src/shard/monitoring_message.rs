@@ -10,6 +10,7 @@ use crate::{
         cluster_view::{GroupMatch, RemoteReceivers},
         delivery::LocalDelivery,
     },
+    state::catalog::other_devices::{MONITORING, is_of_other, without_address},
     time::Moment,
 };
 
@@ -62,6 +63,31 @@ impl Shard {
         }
         self.outbox.send(&self.cluster, receivers, &message);
         self.close_slow_consumers(now);
+    }
+
+    /// Gives a monitoring message to the sessions that were just matched. Other devices get it without the address.
+    #[inline(never)]
+    pub(super) fn deliver_monitoring(
+        &mut self,
+        space: u32,
+        message: &Message<'_>,
+        delivery: &mut LocalDelivery,
+    ) {
+        let is_other_device = |slot: &mut u32| {
+            let connection = self.connections.get(*slot);
+            connection.is_some_and(|one| is_of_other(&one.key.principal, MONITORING, message.topic))
+        };
+        let others = Vec::from_iter(self.subscriptions.receivers.extract_if(.., is_other_device));
+        self.deliver_to_receivers(space, delivery, message, "");
+        if others.is_empty() {
+            return;
+        }
+        let (payload, mut reduced) = (without_address(message.body.payload), *message);
+        reduced.body.payload = &payload;
+        self.subscriptions.receivers = others;
+        self.deliver_to_receivers(space, delivery, &reduced, "");
+        // The next message of this topic must not reuse the list, which is now incomplete.
+        self.subscriptions.outdate_match();
     }
 
     /// The monitoring topic of a device and its receivers elsewhere, if anybody subscribes to it.

@@ -21,6 +21,7 @@ use crate::{
         pending_requests::PendingRequest,
     },
     state::{
+        catalog::other_devices::{PRESENCE, is_of_other},
         persistent_sessions::{self, Backlog},
         replica::{Outcome, SessionUpdate},
     },
@@ -313,12 +314,13 @@ impl Shard {
             connection.outbound.writer_and_unacked(),
             self.cluster.clock.read(now),
         );
-        let (space, rules) = (
-            connection.key.principal.space,
+        let (principal, rules) = (
+            connection.key.principal,
             self.access.permissions(slot).zip(self.cluster.catalog()),
         );
-        let is_readable = |name: &str| {
-            rules.is_none_or(|(rules, catalog)| rules.allows_name(&space, name, catalog))
+        let is_readable = |name: &str| match rules {
+            Some((rules, catalog)) => rules.allows_name(&principal.space, name, catalog),
+            None => !is_of_other(&principal, PRESENCE, name),
         };
         let pumped = persistent.pump(output, &mut self.buffers, live, time, is_readable);
         self.counters.skipped(pumped.skipped);

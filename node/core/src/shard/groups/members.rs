@@ -150,6 +150,7 @@ impl Shard {
         };
         let was_idle = connection.outbound.is_idle();
         let mut output = Output {
+            reader: &connection.key.principal,
             outbound: &mut connection.outbound,
             queue: connection.persistent.as_deref(),
             pool: &mut self.buffers,

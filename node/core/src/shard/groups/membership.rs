@@ -5,6 +5,7 @@ use std::{collections::VecDeque, time::Duration};
 use bytes::{Buf, Bytes};
 
 use crate::{
+    ids::Principal,
     limits::{COPY_BYTES, MEMBER_ACK_TIMEOUT},
     protocol::{
         body::BodyRef,
@@ -13,7 +14,10 @@ use crate::{
     },
     session::{DeliveredCounts, Outbound, OutgoingPublish, Pool, QueueDelivery},
     shard::groups::envelope::{self, Channel, Kind, Receipts, ShardAddress},
-    state::spools::SpoolRecord,
+    state::{
+        catalog::other_devices::{MONITORING, is_of_other, without_address},
+        spools::SpoolRecord,
+    },
     time::{ClusterTime, Moment},
 };
 
@@ -54,6 +58,7 @@ struct SharedSubscription {
 
 /// Where [`Membership::pump`] writes.
 pub(super) struct Output<'a> {
+    pub(super) reader: &'a Principal,
     pub(super) outbound: &'a mut Outbound,
     /// The queue of a persistent session, which shares packet identifiers and the send window.
     pub(super) queue: Option<&'a QueueDelivery>,
@@ -307,9 +312,13 @@ impl Output<'_> {
             return Written::Later;
         }
         let subscription_id = options.id.map(u32::from);
+        // A decoded record has its whole topic in the second part.
+        let reduced = is_of_other(self.reader, MONITORING, record.topic[1])
+            .then(|| without_address(record.body.payload));
         let message = OutgoingPublish {
             topic: record.topic,
             body: BodyRef {
+                payload: reduced.as_deref().unwrap_or(record.body.payload),
                 expiry: expiry.map(|expiry| expiry.seconds_left(time)),
                 ..record.body
             },

@@ -22,9 +22,11 @@ mod credential;
 mod file_versions;
 mod identity;
 mod issuer;
+mod issuer_roles;
 mod labels;
 mod lookup;
 mod operations;
+pub(crate) mod other_devices;
 mod other_logins;
 mod permissions;
 #[cfg(test)]
@@ -63,9 +65,8 @@ pub use reservations::Reservations;
 pub use resource::{
     Alias, Export, LogDestination, LogOptions, Resource, ResourceParent, Settings, Status,
 };
-pub use rule::{
-    PlaceholderValues, Rule, RuleAction, RuleFilter, RuleFilterError, is_attribute_name,
-};
+pub(crate) use rule::AllowedSlashes;
+pub use rule::{Rule, RuleAction, RuleFilter, RuleFilterError, is_attribute_name};
 pub(crate) use rule_condition::PacketFlags;
 pub use rule_condition::RuleCondition;
 pub use session_grant::SessionGrant;

@@ -10,8 +10,9 @@ use crate::{
     ids::{Actor, ClientId, Principal, SessionKey, SpaceId},
     protocol::{codec::QoS, topic::TopicFilter},
     state::catalog::{
-        Catalog, EVENTS, Identity, PacketFlags, PlaceholderValues, Rule, RuleAction, STATE,
-        SessionGrant, UserRole, rule::LevelBits,
+        AllowedSlashes, Catalog, EVENTS, Identity, PacketFlags, Rule, RuleAction, STATE,
+        SessionGrant, UserRole,
+        rule::{LevelBits, PlaceholderValues},
     },
 };
 
@@ -24,6 +25,7 @@ pub struct Permissions {
     grant: Option<Arc<SessionGrant>>,
     /// Only if both the user and the grant contribute attributes.
     merged: Option<Arc<BTreeMap<Arc<str>, Arc<str>>>>,
+    slashes: AllowedSlashes,
 }
 
 /// The rule that decides.
@@ -52,6 +54,7 @@ impl Catalog {
             client_id: client_id.clone(),
             grant: None,
             merged: None,
+            slashes: AllowedSlashes::None,
         })
     }
 
@@ -97,6 +100,16 @@ impl Permissions {
             ))
         });
         self.grant = grant.cloned();
+    }
+
+    #[must_use]
+    pub(crate) fn with_slashes(self, slashes: AllowedSlashes) -> Self {
+        Self { slashes, ..self }
+    }
+
+    /// The first placeholder of a rule whose value contains `/`.
+    pub(crate) fn placeholder_with_slash<'a>(&self, rule: &'a Rule) -> Option<&'a str> {
+        rule.placeholder_with_slash(&self.values())
     }
 
     /// Whether a decision without a role is by a rule of the login.
@@ -196,6 +209,8 @@ impl Permissions {
             let applies = is_about_streams(rule) && rule.applies_with(PacketFlags::default());
             let own = applies.then(|| rule.resolve(&values)).flatten();
             own.as_deref()
+                // An `@` from a value would pass for a start, so `ann@example.org` would get the stream `ann`.
+                .filter(|own| !rule.is_allowed || starts(own) == starts(rule.filter.as_str()))
                 .map(without_start)
                 .is_some_and(|own| match relate(&own, &part) {
                     Relation::Covers => true,
@@ -341,6 +356,7 @@ impl Permissions {
             username: &settings.login,
             client_id: &self.client_id.0,
             attributes,
+            slashes: self.slashes,
         }
     }
 }
@@ -355,6 +371,11 @@ fn is_about_streams(rule: &Rule) -> bool {
         rule.filter.as_str().split('/').next(),
         Some("$stream" | "${$}stream")
     )
+}
+
+/// The number of `@` in the level that names the stream.
+fn starts(rule: &str) -> Option<usize> {
+    Some(rule.split('/').nth(1)?.matches('@').count())
 }
 
 /// A rule that was copied from a subscription holds for every start, or another one would get around it.

@@ -184,13 +184,11 @@ impl Client {
             text = text.replace(placeholder, mark);
         }
         text = text.replace("${$}", "$");
-        if topic.starts_with('$') && !text.starts_with('$')
-            || rule.is_allowed && text.contains('\x04') && self.client_id.contains('/')
-        {
+        if topic.starts_with('$') && !text.starts_with('$') {
             return false;
         }
         for (_, mark, value) in values {
-            if text.contains(mark) && value.is_empty() {
+            if text.contains(mark) && (value.is_empty() || rule.is_allowed && value.contains('/')) {
                 return false;
             }
             text = text.replace(mark, value);

@@ -51,7 +51,7 @@ impl LevelBits {
         Self::of(topic.as_bytes().split(|byte| *byte == b'/').enumerate())
     }
 
-    /// A value may contain `/`, so the positions after a placeholder are unknown.
+    /// The value in a `deny` may contain `/`, so the positions after a placeholder are unknown.
     fn of_filter(filter: &TopicFilter) -> Self {
         let known = filter.levels().take_while(|level| !level.contains("${"));
         let known = known.map(str::as_bytes).enumerate();
@@ -83,10 +83,34 @@ pub enum RuleFilterError {
 
 /// The values of the placeholders for one client. An empty one is missing.
 #[derive(Clone, Copy, Debug)]
-pub struct PlaceholderValues<'a> {
+pub(super) struct PlaceholderValues<'a> {
     pub username: &'a str,
     pub client_id: &'a str,
     pub attributes: &'a BTreeMap<Arc<str>, Arc<str>>,
+    pub slashes: AllowedSlashes,
+}
+
+/// The values that may contain `/` in an `allow`. A `deny` takes any value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AllowedSlashes {
+    /// A `/` adds a level, so `ann/door` would reach the topics of `ann`.
+    None,
+    /// For apply below feature level 11, whose results must be those of 0.6.0. Shards still refuse what only this allows.
+    NameAndAttributes,
+    /// For the explanation of a denial.
+    All,
+}
+
+impl<'a> PlaceholderValues<'a> {
+    fn get(&self, placeholder: &str) -> Option<&'a str> {
+        let value = match placeholder {
+            "$" => "$",
+            "username" => self.username,
+            "clientid" => self.client_id,
+            _ => self.attributes.get(placeholder.strip_prefix("attr.")?)?,
+        };
+        (!value.is_empty()).then_some(value)
+    }
 }
 
 /// Whether `${attr.NAME}` can have this name: 1 to 64 characters of `a-zA-Z0-9_.-`.
@@ -235,16 +259,23 @@ impl Rule {
             .then_some(resolved.into())
     }
 
+    /// The first of its placeholders whose value contains `/`.
+    pub(super) fn placeholder_with_slash(&self, values: &PlaceholderValues<'_>) -> Option<&str> {
+        let text = self.filter.as_str();
+        text.match_indices("${")
+            .filter_map(|(at, _)| Some(split_placeholder(&text[at..])?.0))
+            .find(|name| values.get(name).is_some_and(|value| value.contains('/')))
+    }
+
     fn value<'a>(&self, placeholder: &str, values: &PlaceholderValues<'a>) -> Option<&'a str> {
-        let value = match placeholder {
-            "$" => "$",
-            "username" => values.username,
-            // Clients choose their ID, and could otherwise reach the levels below another client's.
-            "clientid" if self.is_allowed && values.client_id.contains('/') => return None,
-            "clientid" => values.client_id,
-            _ => values.attributes.get(placeholder.strip_prefix("attr.")?)?,
+        let may_have_slash = match values.slashes {
+            _ if !self.is_allowed => true,
+            AllowedSlashes::None => false,
+            AllowedSlashes::NameAndAttributes => placeholder != "clientid",
+            AllowedSlashes::All => true,
         };
-        (!value.is_empty()).then_some(value)
+        let value = values.get(placeholder)?;
+        (may_have_slash || !value.contains('/')).then_some(value)
     }
 }
 

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use crate::{
     ids::{Actor, Principal, SessionKey},
     state::{
-        catalog::{Catalog, SessionGrant},
+        catalog::{
+            Catalog, Permissions, SessionGrant,
+            other_devices::{PRESENCE, is_of_other},
+        },
         groups::{GroupName, LoginKind},
     },
 };
@@ -49,9 +52,23 @@ impl GroupName {
         grant: Option<&Arc<SessionGrant>>,
         catalog: &Catalog,
     ) -> Result<(), JoinDenial> {
+        let mut filters = self.canonical.iter();
+        if filters.any(|filter| is_of_other(&key.principal, PRESENCE, filter.as_str())) {
+            return Err(JoinDenial::Unreadable);
+        }
+        self.admit_by_rules(key, catalog.session_permissions(key, grant), catalog)
+    }
+
+    /// Checks only the rules and reservations. `rules` is `None` unless the session is of a user.
+    pub(in crate::state) fn admit_by_rules(
+        &self,
+        key: &SessionKey,
+        rules: Option<Permissions>,
+        catalog: &Catalog,
+    ) -> Result<(), JoinDenial> {
         let Principal { space, actor } = key.principal;
         let is_open = || !catalog.reservations().contains(space, self.group());
-        let may_join = match catalog.session_permissions(key, grant) {
+        let may_join = match rules {
             Some(rules) if !rules.reads_all(self.canonical.iter().chain(&self.aliased)) => {
                 return Err(JoinDenial::Unreadable);
             }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::{
     ids::{Actor, Principal, ResourceId, SessionKey},
     state::{
-        catalog::{Catalog, Permissions, RevokedAccess, SessionGrant},
+        catalog::{AllowedSlashes, Catalog, Permissions, RevokedAccess, SessionGrant},
         groups::{GroupName, JoinDenial},
         replica::{FeatureLevel, Replica},
     },
@@ -16,6 +16,15 @@ impl Replica {
     /// Of a session, with what its login has granted. `None` unless it is of a user.
     pub fn permissions(&self, key: &SessionKey) -> Option<Permissions> {
         self.catalog.session_permissions(key, self.grant_of(key))
+    }
+
+    /// Permissions as apply evaluates them at the current feature level.
+    pub(super) fn at_level(&self, permissions: Option<Permissions>) -> Option<Permissions> {
+        let slashes = match self.level >= FeatureLevel::RELEASE_0_7 {
+            true => AllowedSlashes::None,
+            false => AllowedSlashes::NameAndAttributes,
+        };
+        Some(permissions?.with_slashes(slashes))
     }
 
     pub fn grant_of(&self, key: &SessionKey) -> Option<&Arc<SessionGrant>> {
@@ -52,7 +61,10 @@ impl Replica {
     }
 
     pub(super) fn admit(&self, group: &GroupName, key: &SessionKey) -> Result<(), JoinDenial> {
-        group.admit(key, self.grant_of(key), &self.catalog)
+        match self.level >= FeatureLevel::RELEASE_0_7 {
+            true => group.admit(key, self.grant_of(key), &self.catalog),
+            false => group.admit_by_rules(key, self.at_level(self.permissions(key)), &self.catalog),
+        }
     }
 
     pub(super) fn set_grant(&mut self, key: &Arc<SessionKey>, grant: Option<&Arc<SessionGrant>>) {

@@ -196,7 +196,7 @@ impl Replica {
         let (principal, asked) = (session.key.principal, &subscription.asked);
         let filters = subscription.canonical.iter().chain(&subscription.aliased);
         let permissions = self
-            .permissions(&session.key)
+            .at_level(self.permissions(&session.key))
             .filter(|rules| !rules.reads_all(filters));
         let is_copied = |topic: &TopicName| {
             !(is_deferred && self.persistent_sessions.has_queued_live(number, topic))

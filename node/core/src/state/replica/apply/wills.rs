@@ -145,7 +145,7 @@ impl Replica {
 
     pub(super) fn allows_will(&self, key: &SessionKey, will: &StoredWill) -> bool {
         let flags = PacketFlags::publish(will.qos, will.is_retained);
-        self.permissions(key)
+        self.at_level(self.permissions(key))
             .is_none_or(|rules| rules.allows_publish(will.topic.as_str(), flags))
     }
 
