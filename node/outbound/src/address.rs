@@ -1,6 +1,6 @@
 //! The address of a server, as people write it.
 
-use std::fmt;
+use std::{fmt, net::IpAddr};
 
 /// A host and a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,6 +13,7 @@ pub struct Address {
 /// A text that is not a valid address.
 #[derive(Debug)]
 pub struct NoAddress {
+    /// Without the credentials and the query of a URL.
     pub found: String,
 }
 
@@ -23,7 +24,7 @@ impl Address {
     /// If it is none of those.
     pub fn parse(text: &str, default_port: u16) -> Result<Self, NoAddress> {
         let bad = || NoAddress {
-            found: text.to_owned(),
+            found: without_secrets(text),
         };
         let schemes = ["https://", "mqtts://"];
         let bare = schemes.iter().find_map(|scheme| text.strip_prefix(scheme));
@@ -56,6 +57,27 @@ impl Address {
             host: host.to_owned(),
             port,
         })
+    }
+}
+
+/// Whether a connection to this host stays on the machine, without trust in DNS.
+pub fn is_loopback(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost")
+        || host
+            .parse()
+            .is_ok_and(|address: IpAddr| address.to_canonical().is_loopback())
+}
+
+fn without_secrets(url: &str) -> String {
+    let shown = match url.rsplit_once('@') {
+        // The `@` may be in the query, or the `?` in a password.
+        Some((before, _)) if before.contains('?') => return "***".to_owned(),
+        Some((_, rest)) => format!("***@{rest}"),
+        None => url.to_owned(),
+    };
+    match shown.split_once('?') {
+        Some((rest, _)) => format!("{rest}?***"),
+        None => shown,
     }
 }
 

@@ -15,7 +15,7 @@ mod proxy;
 
 pub mod mqtt;
 
-pub use address::{Address, NoAddress};
+pub use address::{Address, NoAddress, is_loopback};
 pub use address_policy::{AddressPolicy, RefusedAddress};
 pub use connect::{STEP_TIMEOUT, Stream, connect, connect_within, handshake, handshake_within};
 pub use error::{ConnectError, Step};

@@ -2,7 +2,7 @@
 //!
 //! `HTTPS_PROXY` and `NO_PROXY` mean what they mean to curl and to the gRPC of Go. Loopback never has a proxy.
 
-use std::{env, fmt, net::IpAddr, sync::Arc, time::Duration};
+use std::{env, fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::{HeaderValue, Request, Uri, header};
@@ -145,10 +145,7 @@ impl ProxyVariables {
 /// Whether a host is this machine by its name alone.
 fn is_loopback(host: &str) -> bool {
     let name = host.trim_end_matches('.').to_ascii_lowercase();
-    match name.parse::<IpAddr>() {
-        Ok(address) => address.to_canonical().is_loopback(),
-        Err(_) => name == "localhost" || name.ends_with(".localhost"),
-    }
+    crate::is_loopback(&name) || name.ends_with(".localhost")
 }
 
 impl Proxy {

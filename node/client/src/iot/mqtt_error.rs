@@ -169,7 +169,7 @@ const LOGS: &str =
 fn advice(fault: &ConnectError) -> &'static str {
     match fault {
         ConnectError::Refused | ConnectError::Name(_) | ConnectError::Silent(..) => {
-            "check the address (-h and -p, or --mqtt-endpoint), and whether a node listens there"
+            "check the address (-h and -p, or --mqtt-endpoint), and whether a node listens there; a listener without TLS needs --plain or -p 1883"
         }
         ConnectError::OtherProtocol | ConnectError::Closed => {
             "if the port has no TLS, as is usual for 1883, add --plain; MQTT over TLS usually has port 8883"

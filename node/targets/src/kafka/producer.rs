@@ -88,7 +88,7 @@ impl Producer {
         let cluster = timeout(CONFIRM_TIMEOUT, builder.connect())
             .await
             .unwrap_or_else(|_| Err(KrafkaError::timeout("connecting")))
-            .map_err(describe)?;
+            .map_err(|error| settings.with_advice(describe(error)))?;
         // Only `flush` ends a batch, and only `wait` gives up on it.
         let builder = cluster
             .producer()

@@ -11,9 +11,9 @@ use krafka::{
     Record,
     auth::{AuthConfig, TlsConfig},
 };
-use mainstay_outbound::{AddressPolicy, tls::system_bundle};
+use mainstay_outbound::{AddressPolicy, is_loopback, tls::system_bundle};
 use mainstay_proto::mainstay::v1::{
-    KafkaTarget,
+    KafkaTarget, TargetTls,
     kafka_target::{Format, SaslMechanism},
 };
 use tokio::{net::lookup_host, time::timeout};
@@ -30,6 +30,8 @@ const MIN_REQUEST_BYTES: i64 = 16 * 1024;
 /// A valid target.
 pub(super) struct Settings {
     target: KafkaTarget,
+    /// The stored target has no `tls`, and `target` has the default.
+    is_tls_implied: bool,
     context: SinkContext,
 }
 
@@ -60,13 +62,29 @@ impl Settings {
             return Err(InvalidTarget::new("kafka.max_request_bytes", problem));
         }
         check_login(target)?;
+        let mut target = target.clone();
+        let is_tls_implied = target.tls.is_none() && would_expose_password(&target);
+        if is_tls_implied {
+            target.tls = Some(TargetTls::default());
+        }
         if target.tls.is_some() {
             tls::client_config(target.tls.as_ref(), "kafka.tls")?;
         }
         Ok(Self {
-            target: target.clone(),
+            target,
+            is_tls_implied,
             context,
         })
+    }
+
+    /// Completes the error of a failed connection.
+    pub(super) fn with_advice(&self, error: String) -> String {
+        match self.is_tls_implied {
+            true => format!(
+                "{error}; SASL PLAIN implies TLS: give a private CA with --target-ca-file, or allow a server without TLS with --allow-plaintext"
+            ),
+            false => error,
+        }
     }
 
     pub(super) fn context(&self) -> &SinkContext {
@@ -192,6 +210,14 @@ fn host(server: &str) -> Option<&str> {
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
     (is_name && !host.is_empty()).then_some(host)
+}
+
+/// PLAIN sends the password itself. SCRAM sends only a proof, and verifies that the server knows the password too.
+fn would_expose_password(target: &KafkaTarget) -> bool {
+    let mut hosts = target.bootstrap_servers.iter().map(|server| host(server));
+    target.sasl_mechanism() == SaslMechanism::Plain
+        && !target.allow_plaintext
+        && !hosts.all(|host| host.is_some_and(is_loopback))
 }
 
 fn check_login(target: &KafkaTarget) -> Result<(), InvalidTarget> {

@@ -223,7 +223,13 @@ fn with_advice(error: String) -> String {
     if error.ends_with("password missing") {
         "the server asks for a password, and the target has none".to_owned()
     } else if error.ends_with("server does not support TLS") {
-        format!("{error}; enable it there, or change sslmode in the URL")
+        format!(
+            "{error}; enable it there and give its CA with --target-ca-file, or write sslmode=disable in the URL"
+        )
+    } else if error.contains("its certificate") {
+        format!(
+            "{error}; check the host and --target-ca-file, or write sslmode=require or sslmode=disable in the URL, without a CA, to trust any server"
+        )
     } else {
         error
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mainstay_outbound::AddressPolicy;
+use mainstay_outbound::{AddressPolicy, is_loopback};
 use mainstay_proto::mainstay::v1::{PostgresTarget, TargetTls};
 use percent_encoding::percent_decode_str;
 use tokio_postgres::{Config, config};
@@ -52,8 +52,8 @@ impl Server {
 
         let no_tls = TargetTls::default();
         let given = target.tls.as_ref().unwrap_or(&no_tls);
-        // A given CA must not be bypassed by a server that declines TLS.
-        let default = if given.ca_certificate.is_empty() {
+        // libpq defaults to `prefer`, which sends the password to any server that asks for it.
+        let default = if is_loopback(&url.host) && given.ca_certificate.is_empty() {
             SslMode::Prefer
         } else {
             SslMode::VerifyFull

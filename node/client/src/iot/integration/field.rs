@@ -45,6 +45,7 @@ pub(super) const KAFKA_TOPIC: Field = target("kafka-topic", &[Kafka], "topic");
 pub(super) const KAFKA_FORMAT: Field = target("kafka-format", &[Kafka], "format");
 pub(super) const SASL_MECHANISM: Field = target("sasl-mechanism", &[Kafka], "sasl_mechanism");
 pub(super) const KAFKA_TLS: Field = target("kafka-tls", &[Kafka], "tls");
+pub(super) const ALLOW_PLAINTEXT: Field = target("allow-plaintext", &[Kafka], "allow_plaintext");
 pub(super) const NO_IDEMPOTENCE: Field = target("no-idempotence", &[Kafka], "disable_idempotence");
 pub(super) const MAX_REQUEST: Field = target("max-request-bytes", &[Kafka], "max_request_bytes");
 
@@ -90,6 +91,7 @@ pub(super) const OPTIONAL: &[Field] = &[
     KAFKA_FORMAT,
     SASL_MECHANISM,
     KAFKA_TLS,
+    ALLOW_PLAINTEXT,
     NO_IDEMPOTENCE,
     MAX_REQUEST,
     COLUMNS,

@@ -98,9 +98,12 @@ pub(super) struct KafkaFlags {
     /// Kafka: the SASL mechanism for --username (default: scram-sha-512).
     #[arg(long, value_name = "MECHANISM", value_enum)]
     sasl_mechanism: Option<SaslMechanism>,
-    /// Kafka: use TLS; implied by --target-ca-file and --target-cert-file.
+    /// Kafka: use TLS; implied by --target-ca-file and --target-cert-file, and by the mechanism plain except on loopback.
     #[arg(long)]
     kafka_tls: bool,
+    /// Kafka: let the mechanism plain send the password without TLS.
+    #[arg(long, conflicts_with = "kafka_tls")]
+    allow_plaintext: bool,
     /// Kafka: turn off the idempotent producer, for servers that lack it.
     #[arg(long)]
     no_idempotence: bool,
@@ -258,6 +261,7 @@ impl KafkaFlags {
         changes.set(field::SASL_MECHANISM, mechanism.map(Value::EnumNumber));
         let tls = fields::message("mainstay.v1.TargetTls", Vec::new())?;
         changes.set(field::KAFKA_TLS, self.kafka_tls.then_some(tls));
+        changes.set_switch(field::ALLOW_PLAINTEXT, self.allow_plaintext);
         changes.set_switch(field::NO_IDEMPOTENCE, self.no_idempotence);
         changes.set(field::MAX_REQUEST, self.max_request_bytes.map(number));
         Ok(())

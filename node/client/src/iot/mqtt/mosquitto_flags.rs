@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args, builder::PossibleValuesParser, value_parser};
+use mainstay_outbound::is_loopback;
 
 use super::{
     Login,
@@ -39,7 +40,7 @@ struct ServerFlags {
     /// Host of the broker (default: that of --mqtt-endpoint or --endpoint, else localhost).
     #[arg(short, long)]
     host: Option<String>,
-    /// Port (default: 1883, or 8883 with TLS); 8883 turns TLS on.
+    /// Port (default: 1883, or 8883 with TLS). 8883 turns TLS on, and so does a password for a remote host, unless the port is 1883.
     #[arg(short, long, value_parser = value_parser!(u16).range(1..))]
     port: Option<u16>,
     /// Connect with TLS, and trust this CA or server certificate (PEM).
@@ -88,18 +89,21 @@ impl ServerFlags {
             None => configured_address(&flags, login)?,
             Some(_) => None,
         };
-        // A configured cluster is usually remote, so its passwords are sent without TLS only on request.
-        let prefers_tls = wants_tls || configured.is_some();
-        let mut address = match configured {
-            Some(address) => address,
-            None => Address::parse(
-                self.host.as_deref().unwrap_or("localhost"),
-                if wants_tls {
+        // A password goes to another machine without TLS only on request. A configured cluster is usually remote.
+        let (mut address, prefers_tls) = match configured {
+            Some(address) => (address, true),
+            None => {
+                let host = self.host.as_deref().unwrap_or("localhost");
+                let is_remote = !is_loopback(&Address::parse(host, MQTT_PORT)?.host);
+                let prefers_tls =
+                    wants_tls || is_remote && !login.plain && login.password().is_some();
+                let port = if prefers_tls {
                     MQTT_PORT
                 } else {
                     PLAIN_MQTT_PORT
-                },
-            )?,
+                };
+                (Address::parse(host, port)?, prefers_tls)
+            }
         };
         address.port = self.port.unwrap_or(address.port);
         login.plain |= match address.port {
