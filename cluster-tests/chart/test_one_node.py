@@ -207,6 +207,12 @@ def test_an_upgrade_opens_no_new_port(packages, server, before):
     assert server.ports() == {8883, 8443, 9464}
 
 
+def test_only_root_and_the_node_can_read_the_configuration(packages: pathlib.Path, server: Server) -> None:
+    install(server, packages, "deb")
+    status = (server.root / "etc/mainstay/mainstay.toml").stat()
+    assert (status.st_mode & 0o777, status.st_uid, str(status.st_gid)) == (0o640, 0, server.user().split(":")[1])
+
+
 def test_an_upgrade_does_not_recreate_a_deleted_configuration(packages, server):
     install_0_2_0(server, packages)
     config = server.root / "etc/mainstay/mainstay.toml"

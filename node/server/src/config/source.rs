@@ -44,7 +44,7 @@ pub fn parse(
     // Keys that were overridden, and what did it.
     let mut overridden: Vec<(&str, String)> = Vec::new();
     let parse_error = |error: toml::de::Error, overridden: &[(&str, String)]| {
-        let message = error.to_string().trim_end().to_owned();
+        let message = describe(text, error);
         let mut by = overridden.iter().rev();
         let by = by.find(|(key, _)| message.contains(&format!("`{key}`")));
         let origin = by.map_or_else(|| format!("configuration {origin}"), |(_, by)| by.clone());
@@ -65,11 +65,11 @@ pub fn parse(
         let (path, value) = flag.split_once('=').ok_or_else(|| Error::BadValue {
             origin: "flag --set".into(),
             expected: "key=value",
-            found: flag.clone(),
+            found: shown_key(flag),
         })?;
         let key = settable().find(|key| key.path == path).ok_or_else(|| {
             let nearest = variables::nearest(path, |key| key.path.clone());
-            variables::unknown(format!("flag --set {path}"), nearest)
+            variables::unknown(format!("flag --set {}", shown_key(path)), nearest)
         })?;
         let by = format!("flag --set {path}");
         let value = value_of(key.kind, value, || by.clone())?;
@@ -95,6 +95,33 @@ pub fn parse(
     let config = config.map_err(|error| parse_error(error, &overridden))?;
     config.validate()?;
     Ok(config)
+}
+
+/// The parser's message with the place and the key, but without the line or a value of the wrong type: those may be a secret.
+fn describe(text: &str, mut error: toml::de::Error) -> String {
+    error.set_input(None);
+    let message = error.to_string().trim_end().replace('\n', " ");
+    let message = match message.rsplit_once(", expected ") {
+        Some((found, expected)) if found.starts_with("invalid type") => {
+            format!("invalid type, expected {expected}")
+        }
+        _ => message,
+    };
+    match error.span() {
+        Some(span) => format!(
+            "{}: {message}",
+            mainstay_files::text::place(text, span.start)
+        ),
+        None => message,
+    }
+}
+
+/// The key at the start of a malformed `--set`. The rest may be a secret.
+fn shown_key(flag: &str) -> String {
+    let is_of_key = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    let key = flag.split(|c| !is_of_key(c)).next().unwrap_or_default();
+    let rest = if key == flag { "" } else { "…" };
+    format!("{key}{rest}")
 }
 
 /// The default of `cluster.zone`. The chart sets it from a label of the pod, so it is empty where Kubernetes adds none.

@@ -116,10 +116,10 @@ impl Arguments {
                     ContextValue::String("***".into()),
                 );
             }
-            if is_stray_password(&error) {
+            if may_quote_secret(&error, &words) {
                 error.insert(ContextKind::InvalidArg, ContextValue::String("***".into()));
-                let tip =
-                    "to enter a password, use --read-password; quote a value that contains spaces";
+                let tip = "it is not shown, since it may be a secret; quote a value that contains spaces, and give a new password with \
+                           --password=TEXT or --read-password";
                 error.insert(
                     ContextKind::Suggested,
                     ContextValue::StyledStrs(vec![tip.into()]),
@@ -142,15 +142,15 @@ impl Arguments {
     }
 }
 
-/// As in `user add NAME PASSWORD`.
-fn is_stray_password(error: &clap::Error) -> bool {
-    let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
-    let usage = context(ContextKind::Usage);
+/// As in `user add NAME PASSWORD`, `-P two words` and `--password -secret`.
+fn may_quote_secret(error: &clap::Error, words: &[OsString]) -> bool {
+    let found = error.get(ContextKind::InvalidArg);
+    let found = found.map(ToString::to_string).unwrap_or_default();
+    let is_password = |[flag, value]: &[OsString; 2]| {
+        flag == "--password" && value.as_encoded_bytes().starts_with(b"-")
+    };
     error.kind() == ErrorKind::UnknownArgument
-        && !context(ContextKind::InvalidArg).starts_with('-')
-        && [" user add ", " user update ", " user passwd "]
-            .iter()
-            .any(|command| usage.contains(command))
+        && (!found.starts_with('-') || words.array_windows().any(is_password))
 }
 
 #[derive(Debug, Subcommand)]

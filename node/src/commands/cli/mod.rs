@@ -95,9 +95,13 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Serve(options) => {
             let signals = Signals::catch().map_err(Failure::Signals)?;
             let (environment, exit_with_stdin) = (environment(), options.exit_with_stdin);
-            let config = options.configuration(&environment)?;
+            let (config, file_warning) = options.configuration(&environment)?;
             logging::start(&config.log)?;
-            for warning in config.warnings(&environment) {
+            for warning in config
+                .warnings(&environment)
+                .into_iter()
+                .chain(file_warning)
+            {
                 tracing::warn!("{warning}");
             }
             Ok(serve::run(
@@ -348,7 +352,7 @@ fn environment() -> BTreeMap<String, String> {
 /// Files that are not here may be on the machine that the configuration is for.
 fn check_configuration(file: &Path, set: &[String], printer: &Printer) -> Result<(), Failure> {
     let environment = environment();
-    let (config, missing) = serve_args::to_check(file, &environment, set)?;
+    let (config, missing, file_warning) = serve_args::to_check(file, &environment, set)?;
     let files = serve::FileProblems::of(&config);
     if !files.unusable.is_empty() {
         return Err(serve::Error::Files(files.unusable).into());
@@ -357,7 +361,8 @@ fn check_configuration(file: &Path, set: &[String], printer: &Printer) -> Result
     for missing in missing {
         text += &format!("note: {missing} must still be given to serve, here or as environment\n");
     }
-    let warnings = config.warnings(&environment);
+    let mut warnings = config.warnings(&environment);
+    warnings.extend(file_warning);
     for warning in [warnings, files.unreadable, files.doubtful].concat() {
         text += &format!("warning: {warning}\n");
     }

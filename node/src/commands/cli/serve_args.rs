@@ -2,6 +2,8 @@
 
 use std::{
     collections::BTreeMap,
+    fs,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
 
@@ -46,7 +48,11 @@ pub(super) struct Serve {
 }
 
 impl Serve {
-    pub(super) fn configuration(self, environment: &Environment) -> Result<Config, Failure> {
+    /// The configuration, and a warning about its file.
+    pub(super) fn configuration(
+        self,
+        environment: &Environment,
+    ) -> Result<(Config, Option<String>), Failure> {
         let file = self.config.as_deref().map(ConfigFile::read).transpose()?;
         let is_in_file = file.as_ref().is_some_and(ConfigFile::has_data);
         let mut set = self.set;
@@ -69,23 +75,23 @@ impl Serve {
         if let Some(port) = self.ws {
             config.add_ws_listener(port)?;
         }
-        Ok(config)
+        Ok((config, file.and_then(|file| file.secret_warning())))
     }
 }
 
-/// The configuration for `config check`, and the keys that `serve` still needs.
+/// The configuration for `config check`, the keys that `serve` still needs, and a warning about the file.
 pub(super) fn to_check(
     path: &Path,
     environment: &Environment,
     set: &[String],
-) -> Result<(Config, Vec<&'static str>), Failure> {
+) -> Result<(Config, Vec<&'static str>, Option<String>), Failure> {
     let (file, mut set) = (ConfigFile::read(path)?, set.to_vec());
     let lacks_data = !file.has_data() && !overrides_data(environment, &set);
     set.extend(lacks_data.then(|| "node.data=.".to_owned()));
     let config = file.parse(environment, &set)?;
     let mut missing = config.missing_to_serve();
     missing.extend(lacks_data.then_some("node.data (or --data)"));
-    Ok((config, missing))
+    Ok((config, missing, file.secret_warning()))
 }
 
 fn overrides_data(environment: &Environment, set: &[String]) -> bool {
@@ -115,6 +121,20 @@ impl<'a> ConfigFile<'a> {
             table
                 .get("node")
                 .is_some_and(|node| node.get("data").is_some())
+        })
+    }
+
+    /// A warning if the file has a literal secret, and every user can read it.
+    fn secret_warning(&self) -> Option<String> {
+        let table = self.text.parse::<toml::Table>().ok()?;
+        let secret = table.get("oidc")?.get("client_secret")?.as_str()?;
+        let is_literal = !matches!(mainstay_files::secret::reference(secret), Ok(Some(_)));
+        let is_public = fs::metadata(self.path).ok()?.permissions().mode() & 0o004 != 0;
+        (is_literal && is_public).then(|| {
+            format!(
+                "oidc.client_secret: every user can read {}; give it the node's group and mode 640, or use ${{secret.NAME}}",
+                self.path.display()
+            )
         })
     }
 

@@ -201,7 +201,10 @@ fn single(kind: &Kind, json: &Json, place: &str, secret: bool) -> Outcome<Value>
                 .map_err(|_| expected(well_known(message)))
         }
         Kind::Message(message) => {
-            let object = json.as_object().ok_or_else(|| expected("an object"))?;
+            // The value is not shown: a mistaken request has a URL or a key in place of a message.
+            let object = json
+                .as_object()
+                .ok_or_else(|| Violations::one(place, "expected an object"))?;
             let mut inner = DynamicMessage::new(message.clone());
             fill(&mut inner, object, &format!("{place}."))?;
             Ok(Value::Message(inner))

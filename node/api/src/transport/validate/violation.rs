@@ -13,7 +13,7 @@ const SHOWN: usize = 64;
 const NAMED: usize = 4;
 
 /// Fields whose values are never shown, whatever message they are in.
-const SECRET: [&str; 28] = [
+const SECRET: [&str; 22] = [
     "password",
     // Some clients send the password itself.
     "password_id",
@@ -26,13 +26,6 @@ const SECRET: [&str; 28] = [
     "headers",
     "signing_secret",
     "url",
-    // Messages of a target: a mistaken request has a URL or a key in their place.
-    "target",
-    "webhook",
-    "kafka",
-    "postgres",
-    "mqtt",
-    "tls",
     // Of users and issuers, and the messages around them.
     "passwords",
     "keep_password_ids",

@@ -60,7 +60,11 @@ impl Element {
                 ..from
             };
             let why = error.to_string();
-            let why = why.split(" at line ").next().unwrap_or_default();
+            let why = match error.is_data() {
+                // The parser's message quotes the value, which may be a password.
+                true => "expected an object",
+                false => why.split(" at line ").next().unwrap_or_default(),
+            };
             Problem::new(at, format!("invalid JSON: {why}"))
         })?;
         let fields = fields.0.into_iter().map(|(name, value)| Field {
