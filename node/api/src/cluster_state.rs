@@ -1,6 +1,7 @@
 //! What the services need of the cluster: its state, and changes of it.
 //!
-//! In a node this is its control; tests use one replica.
+//! In a node this is its control; tests use one replica. During a call with a token, each read and each command fails unless
+//! that token is valid in the state that it reads or changes.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -23,6 +24,7 @@ use crate::{
         raft::RaftHandle,
     },
     runtime::tasks::clock,
+    transport::caller_record::CallerRecord,
 };
 
 /// How long a read waits for a leader: longer than the next one takes, and as long as a change waits for a full queue.
@@ -45,6 +47,21 @@ pub trait ClusterState: fmt::Debug + Send + Sync + 'static {
 
     /// The newest state that this node has seen; another node may be ahead.
     fn newest(&self) -> Arc<Replica>;
+
+    /// Whether this node holds a lease. [`Self::newest`] then has every change for which [`Self::change`] has returned on any node.
+    fn is_serving(&self) -> bool {
+        false
+    }
+
+    /// Fails unless the token of the current call, if any, is valid in `state`.
+    fn check_caller(&self, state: &Replica) -> Result<(), Unavailable> {
+        match CallerRecord::token() {
+            Some(token) if !state.tokens().is_valid(token, self.now()) => {
+                Err(Unavailable::TokenInvalid)
+            }
+            _ => Ok(()),
+        }
+    }
 
     /// The groups and integrations that make no progress.
     fn stalls(&self) -> Arc<Stalls> {
@@ -115,6 +132,10 @@ impl ClusterState for Handle {
         self.state()
     }
 
+    fn is_serving(&self) -> bool {
+        Handle::is_serving(self)
+    }
+
     fn stalls(&self) -> Arc<Stalls> {
         Handle::stalls(self)
     }
@@ -129,7 +150,8 @@ impl ClusterState for Handle {
             match self.linearizable_state().await {
                 Err(Unavailable::NoQuorum) if clock::now() < deadline => sleep(READ_PAUSE).await,
                 Ok(state) if self.awaits_level_above(&state) => sleep(READ_PAUSE).await,
-                result => return result,
+                Ok(state) => return self.check_caller(&state).map(|()| state),
+                Err(error) => return Err(error),
             }
         }
     }
@@ -140,7 +162,7 @@ impl ClusterState for Handle {
         }
         let reported = async {
             let request = Command::DataGroups(Box::new(DataGroupEdit::RequestReports));
-            if Handle::propose(self, request).await.is_ok() {
+            if self.propose_command(request).await.is_ok() {
                 while !have_reported(&state, &self.state()) {
                     sleep(REPORT_PAUSE).await;
                 }
@@ -156,7 +178,9 @@ impl ClusterState for Handle {
         if state.data_groups().iter().next().is_none() {
             return Ok((state, Vec::new()));
         }
-        Ok((Arc::new(self.raft().consistent_cut().await?), Vec::new()))
+        let state = self.raft().consistent_cut().await?;
+        self.check_caller(&state)?;
+        Ok((Arc::new(state), Vec::new()))
     }
 
     fn consensus(&self) -> Option<&RaftHandle> {
@@ -172,20 +196,26 @@ impl ClusterState for Handle {
     }
 
     async fn change(&self, change: Change) -> Result<(Outcome, Arc<Replica>), Unavailable> {
-        Handle::change(self, change).await
+        for_caller(self).change(change).await
     }
 
     async fn propose(&self, change: Change) -> Result<Outcome, Unavailable> {
-        Handle::propose(self, Command::Change(Box::new(change))).await
+        self.propose_command(Command::Change(Box::new(change)))
+            .await
     }
 
     async fn propose_command(&self, command: Command) -> Result<Outcome, Unavailable> {
-        Handle::propose(self, command).await
+        for_caller(self).propose(command).await
     }
 
     async fn wait_for_all_nodes(&self) -> Result<(), Unavailable> {
         Handle::wait_for_all_nodes(self, self.state().applied()).await
     }
+}
+
+/// A handle whose commands depend on the token of the current call.
+pub(crate) fn for_caller(control: &Handle) -> Handle {
+    control.with_token(CallerRecord::token())
 }
 
 /// A report that covers a command relayed after `before` also covers every append that was acknowledged before it.

@@ -8,11 +8,11 @@
 
 use mainstay_server::{cluster, config, drain, mqtt, runtime, storage};
 
-mod cluster_state;
-
 pub mod console;
 
 pub mod transport;
+
+mod cluster_state;
 
 pub mod identity;
 

@@ -25,10 +25,14 @@ use prost::Name;
 use tonic::{Request, Status, metadata::MetadataMap};
 
 use crate::{
-    cluster::monitoring::{QueueTimes, TokenUses},
+    cluster::{
+        control::Unavailable,
+        monitoring::{QueueTimes, TokenUses},
+    },
     cluster_state::ClusterState,
     config::Oidc,
     context::{
+        audit,
         authenticated_request::AuthenticatedRequest,
         change_method::ChangeMethod,
         conflict, consequences,
@@ -128,7 +132,7 @@ impl ApiContext {
 
     /// Enables single sign-on in the services that are added afterwards.
     pub fn set_oidc(&self, config: Oidc) {
-        self.0.oidc.get_or_init(|| config);
+        audit::oidc_settings(self.0.oidc.get_or_init(|| config));
     }
 
     pub(crate) fn oidc(&self) -> Option<&Oidc> {
@@ -273,7 +277,7 @@ impl ApiContext {
             };
             let change = Change {
                 at: created_at.unwrap_or(at),
-                edit: plan.edit.clone(),
+                edit: state.if_unchanged(plan.edit.clone()),
                 operation: Some(Box::new(operation.clone())),
             };
             let before = match consequences::may_discard(&plan.edit) {
@@ -346,7 +350,7 @@ impl ApiContext {
     }
 
     /// Removes what a deleted resource has, and then the resource. The leader proposes the same at once, so it is also done
-    /// if this node ends meanwhile.
+    /// if this node or the caller's token ends meanwhile.
     pub(crate) async fn purge(&self, id: ResourceId) -> Result<(), Status> {
         let deleting = |state: &Replica| {
             let resource = state.catalog().get(&id);
@@ -358,7 +362,10 @@ impl ApiContext {
                 edit: Edit::Purge { id },
                 operation: None,
             };
-            self.cluster().propose(change).await?;
+            match self.cluster().propose(change).await {
+                Err(Unavailable::TokenInvalid) => break,
+                result => result?,
+            };
         }
         Ok(())
     }

@@ -14,7 +14,10 @@ use mainstay_proto::mainstay::v1::{AppliedChange, TokenGrant};
 use tonic::{Code, Status};
 use tracing::{Value, field};
 
-use crate::{identity::caller::Subject, runtime::logging, transport::caller_record::CallerRecord};
+use crate::{
+    config::Oidc, identity::caller::Subject, runtime::logging,
+    transport::caller_record::CallerRecord,
+};
 
 /// What the service's own events begin with.
 const PREFIX: &str = "yandex.cloud.audit";
@@ -90,7 +93,9 @@ pub(crate) fn token(event: &str, subject: Subject, of: &str, request: &str, code
 #[derive(Debug)]
 pub(crate) struct Granted<'a> {
     pub(crate) id: &'a str,
-    pub(crate) name: &'a str,
+    /// The ID of a new token for the service account `id`.
+    pub(crate) token: Option<&'a str>,
+    pub(crate) name: Option<&'a str>,
     pub(crate) grant: Option<&'a TokenGrant>,
     pub(crate) expires_at: i64,
 }
@@ -103,6 +108,7 @@ pub(crate) fn granted(event: &str, subject: Subject, granted: &Granted<'_>, requ
         resource = granted.id,
         request,
         result = ?Code::Ok,
+        token = granted.token,
         name = granted.name,
         role = granted.grant.map(|grant| grant.role.as_str()),
         folder = granted.grant.map(|grant| grant.folder_id.as_str()),
@@ -124,6 +130,19 @@ pub(crate) fn unauthenticated(method: &str, request: &str) {
         request,
         result = ?Code::Unauthenticated,
         left_out,
+    );
+}
+
+/// Who gets which role from this node, at its start.
+pub(crate) fn oidc_settings(config: &Oidc) {
+    audit_line!(
+        event = %format_args!("{PREFIX}.mainstay.ConfigureOidc"),
+        subject = "configuration",
+        result = ?Code::Ok,
+        issuer = config.issuer,
+        groups_claim = config.groups_claim,
+        roles = serde_json::json!(config.roles).to_string(),
+        digest = config.digest(),
     );
 }
 

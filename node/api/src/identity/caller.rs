@@ -1,7 +1,7 @@
 //! The caller of a request: its bearer token, and what that grants. A caller on the local socket is an admin of all folders.
 //!
 //! A token that this node does not know yet is looked up in a linearizable state, since another node may just have made
-//! it. A revocation is complete when it is answered, so this node knows no token that was revoked before.
+//! it. A known token becomes that of the current call, which [`ClusterState`] checks again in each state that the call uses.
 
 use std::{fmt, sync::Arc};
 
@@ -102,6 +102,7 @@ impl TokenIdentity {
     ) -> Option<Self> {
         let token = tokens.find(hash, now)?;
         uses.note(tokens, token, now);
+        CallerRecord::current().set_token(token.id);
         let subject = subject(tokens, token);
         record_name(tokens, &subject);
         Some(Self {

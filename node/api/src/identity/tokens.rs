@@ -6,6 +6,7 @@
 use std::{fmt, io};
 
 use mainstay_core::{
+    ids::ResourceId,
     state::catalog::{Grant, Token, TokenHash},
     time::WallTime,
 };
@@ -18,6 +19,8 @@ use crate::runtime::random;
 pub(crate) const SECRET: usize = 43;
 /// Begins the name of each token from single sign-on.
 pub(crate) const SIGN_IN_PREFIX: &str = "oidc:";
+/// Characters of a session's ID, after `are`, that derive from the person: 5 bits each, so 50, and 35 random ones.
+const PERSON_CHARS: usize = 10;
 /// Bits of a service account's key, as the service makes them.
 const KEY_BITS: usize = 2048;
 
@@ -77,6 +80,24 @@ pub fn mint(
         parent: None,
     };
     Ok(NewToken { secret, token })
+}
+
+/// A new ID for a session of this subject at the provider. It begins like those of the subject's other sessions, so that they can
+/// be found after the person's address, and with it their name, has changed.
+///
+/// # Errors
+/// As [`secret`].
+pub(crate) fn session_id(subject: &str) -> io::Result<ResourceId> {
+    let mut bytes = [0; 17];
+    random::fill(&mut bytes)?;
+    bytes[..PERSON_CHARS].copy_from_slice(&hash(subject).0[..PERSON_CHARS]);
+    Ok(ResourceId::from_random(bytes))
+}
+
+/// The part of [`session_id`] that a person's sessions share; `None` for other tokens.
+pub(crate) fn person_of(token: &Token) -> Option<&str> {
+    let person = token.id.as_str().get(.."are".len() + PERSON_CHARS);
+    person.filter(|_| token.name.starts_with(SIGN_IN_PREFIX))
 }
 
 /// A service account's key.

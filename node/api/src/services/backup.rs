@@ -95,7 +95,7 @@ impl BackupService for Backups {
         allowed?;
         Ok(Response::new(backup_log::follow(
             self.context.clone(),
-            request,
+            request.get_ref(),
         )))
     }
 

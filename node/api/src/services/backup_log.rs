@@ -11,7 +11,7 @@ use futures_util::{
 use mainstay_core::{ids::Index, state::replica::Replica, time::WallTime};
 use mainstay_proto::mainstay::v1::{BackupMark, FollowBackupRequest, FollowBackupResponse};
 use tokio::time::{Instant, sleep, sleep_until};
-use tonic::{Request, Status};
+use tonic::Status;
 
 use crate::{
     cluster::raft::RaftHandle, cluster_state::ClusterState, context::api_context::ApiContext,
@@ -24,19 +24,18 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) type Responses = BoxStream<'static, Result<FollowBackupResponse, Status>>;
 
-pub(super) fn follow(context: ApiContext, request: Request<FollowBackupRequest>) -> Responses {
+pub(super) fn follow(context: ApiContext, request: &FollowBackupRequest) -> Responses {
     let first = FollowBackupResponse {
         cluster_id: context.cluster().names().0,
         has_data_groups: has_data_groups(&context.cluster().newest()),
         ..FollowBackupResponse::default()
     };
-    let continues = first.cluster_id == request.get_ref().cluster_id && !first.has_data_groups;
+    let continues = first.cluster_id == request.cluster_id && !first.has_data_groups;
     let cursor = continues.then(|| Cursor {
-        sent: request.get_ref().after_index,
+        sent: request.after_index,
         marked: None,
         mark_due: Instant::now(),
         context,
-        request,
     });
     let rest = stream::unfold(cursor, |cursor| async {
         let mut cursor = cursor?;
@@ -54,7 +53,6 @@ pub(super) fn now_rounded_up(cluster: &dyn ClusterState) -> WallTime {
 
 struct Cursor {
     context: ApiContext,
-    request: Request<FollowBackupRequest>,
     /// The last entry that the client has.
     sent: u64,
     /// The response with the mark that follows the entries that are being sent.
@@ -75,8 +73,6 @@ impl Cursor {
                 take_mark(cluster, raft).await?
             }
         };
-        // The token may have been revoked, or have expired.
-        self.context.authenticate(&self.request).await?;
         let (first, last) = (
             self.sent.saturating_add(1),
             response.mark.map_or(0, |mark| mark.index),
@@ -111,6 +107,7 @@ async fn take_mark(
     while Instant::now() < deadline {
         let before = cluster.now();
         if let Some((index, state)) = raft.applied_read_index().await {
+            cluster.check_caller(&state)?;
             let has_data_groups = has_data_groups(&state);
             let mark = BackupMark {
                 index: index.0,

@@ -20,16 +20,17 @@ use tonic::{Code, Request, Response, Status};
 use crate::{
     context::{
         api_context::ApiContext,
-        audit,
+        audit::{self, Granted},
         to_proto::{self, quoted},
     },
     identity::{
         caller::{self, Subject, TokenIdentity},
         jwt,
         rights::{self, Action},
-        tokens::{self, mint},
+        tokens::{self, NewToken, mint},
     },
-    transport::{call::Origin, request_id},
+    services::tokens::grant_info,
+    transport::{call::Origin, caller_record::CallerRecord, request_id},
 };
 
 const SECOND: i64 = 1_000_000_000;
@@ -46,6 +47,8 @@ const NEARLY_FULL: usize = 90_000;
 const FAIR_SHARE: usize = 1_000;
 /// Concurrent calls compete for the same oldest tokens.
 const DISPLACE_ATTEMPTS: usize = 64;
+/// Tokens of which each requested the next for a service account. Every call with the last one checks them all.
+const MAX_CHAIN: usize = 1_000;
 
 #[derive(Clone, Debug)]
 pub(crate) struct IamTokens {
@@ -85,16 +88,21 @@ impl IamTokenService for IamTokens {
         let is_local = Origin::is_local(&request);
         let caller = TokenIdentity::of_call(cluster, uses, is_local, metadata).await?;
         let id = &request.get_ref().service_account_id;
-        let made = self.for_account(&caller, id).await;
-        let code = made.as_ref().map_or_else(Status::code, |_| Code::Ok);
-        let event = "CreateIamTokenForServiceAccount";
-        let request = request_id::of(metadata);
-        // Other text may be a secret given by mistake.
-        let id = id
-            .parse::<ResourceId>()
-            .map_or(String::new(), |_| quoted(id));
-        audit::token(event, caller.subject, &id, request, code);
-        made.map(Response::new)
+        let (event, request) = ("CreateIamTokenForServiceAccount", request_id::of(metadata));
+        let made = self.for_account(&caller, id).await.inspect_err(|status| {
+            // Other text may be a secret given by mistake.
+            let id = id.parse::<ResourceId>().map_or("", |_| id);
+            audit::token(event, caller.subject, id, request, status.code());
+        })?;
+        let granted = Granted {
+            id,
+            token: Some(made.token.id.as_str()),
+            name: None,
+            grant: Some(&grant_info(&made.token.grant)),
+            expires_at: made.token.expires_at.map_or(0, |at| at.0),
+        };
+        audit::granted(event, caller.subject, &granted, request);
+        Ok(Response::new(response(made)))
     }
 
     async fn revoke(
@@ -168,11 +176,7 @@ impl IamTokens {
         }
     }
 
-    async fn for_account(
-        &self,
-        caller: &TokenIdentity,
-        id: &str,
-    ) -> Result<CreateIamTokenResponse, Status> {
+    async fn for_account(&self, caller: &TokenIdentity, id: &str) -> Result<NewToken, Status> {
         let state = self.context.cluster().read().await?;
         let visible = |account: &&Arc<ServiceAccount>| match &account.grant.folder {
             Some(folder) => caller.reaches(folder),
@@ -186,8 +190,14 @@ impl IamTokens {
         })?;
         let folder = account.grant.folder.as_ref();
         rights::check(&caller.grant, Action::Administer, folder)?;
+        let requester = CallerRecord::token().and_then(|id| state.tokens().get(&id));
+        if requester.is_some_and(|token| state.tokens().requesters(token.id).count() >= MAX_CHAIN) {
+            return Err(Status::failed_precondition(format!(
+                "the caller's token is the last of a chain of {MAX_CHAIN}; use the first one, which lasts at least as long"
+            )));
+        }
         let parent = TokenParent::Account(account.id);
-        self.issue(&state, account.grant.clone(), parent, None)
+        self.issue(&state, account.grant.clone(), parent, requester)
             .await
     }
 
@@ -203,7 +213,7 @@ impl IamTokens {
             .verify(account, self.context.audiences(), cluster.now())
             .map_err(wrong)?;
         let parent = TokenParent::Account(account.id);
-        let answer = self
+        let made = self
             .issue(&state, account.grant.clone(), parent, None)
             .await?;
         let id = account.id;
@@ -215,7 +225,7 @@ impl IamTokens {
             request,
             Code::Ok,
         );
-        Ok(answer)
+        Ok(response(made))
     }
 
     async fn by_token(
@@ -240,10 +250,10 @@ impl IamTokens {
                 "yandex_passport_oauth_token: a token issued by IamTokenService cannot be exchanged for another",
             ));
         }
-        let (id, ends) = (token.id, token.expires_at);
+        let id = token.id;
         let parent = TokenParent::Token(id);
-        let answer = self
-            .issue(&state, token.grant.clone(), parent, ends)
+        let made = self
+            .issue(&state, token.grant.clone(), parent, Some(token))
             .await?;
         caller::record_name(state.tokens(), &id);
         audit::token(
@@ -253,7 +263,7 @@ impl IamTokens {
             request,
             Code::Ok,
         );
-        Ok(answer)
+        Ok(response(made))
     }
 
     async fn make_room(&self, tokens: &Tokens, now: WallTime) -> Result<(), Status> {
@@ -275,13 +285,14 @@ impl IamTokens {
         ))
     }
 
+    /// The new token ends with its `parent`, and with the `requester` if a token asked for it.
     async fn issue(
         &self,
         state: &Replica,
         grant: Grant,
         parent: TokenParent,
-        parent_ends: Option<WallTime>,
-    ) -> Result<CreateIamTokenResponse, Status> {
+        requester: Option<&Arc<Token>>,
+    ) -> Result<NewToken, Status> {
         let cluster = self.context.cluster();
         let now = cluster.now();
         self.make_room(state.tokens(), now).await?;
@@ -291,23 +302,26 @@ impl IamTokens {
             SHORT_LIFE
         };
         let ends = WallTime(now.0.saturating_add(life));
-        let ends = parent_ends.map_or(ends, |parent| ends.min(parent));
+        let latest = requester.and_then(|token| token.expires_at);
+        let ends = latest.map_or(ends, |latest| ends.min(latest));
+        // See `Tokens::requesters`.
+        let name = match (parent, requester) {
+            (TokenParent::Account(_), Some(token)) => token.id.as_str(),
+            _ => "",
+        };
         let random = |error: io::Error| Status::internal(error.to_string());
         let secret = tokens::iam_secret().map_err(random)?;
-        let mut token = mint(secret, grant, "", now).map_err(random)?;
+        let mut token = mint(secret, grant, name, now).map_err(random)?;
         token.token.expires_at = Some(ends);
         token.token.parent = Some(parent);
         let change = Change {
             at: now,
-            edit: Edit::AddToken(Box::new(token.token)),
+            edit: Edit::AddToken(Box::new(token.token.clone())),
             operation: None,
         };
         // No client has it yet, so this need not wait for the other nodes; one that does not know it asks the leader.
         match cluster.propose(change).await? {
-            Outcome::Done(_) | Outcome::Unchanged => Ok(CreateIamTokenResponse {
-                iam_token: token.secret,
-                expires_at: Some(to_proto::time(ends)),
-            }),
+            Outcome::Done(_) | Outcome::Unchanged => Ok(token),
             Outcome::Refused(Refusal::Conflict(Conflict::TooMany)) => Err(
                 Status::resource_exhausted("token limit reached; revoke unused tokens"),
             ),
@@ -315,6 +329,13 @@ impl IamTokens {
                 "the credential that the token is based on was revoked or has expired",
             )),
         }
+    }
+}
+
+fn response(made: NewToken) -> CreateIamTokenResponse {
+    CreateIamTokenResponse {
+        iam_token: made.secret,
+        expires_at: made.token.expires_at.map(to_proto::time),
     }
 }
 

@@ -81,6 +81,16 @@ const WITHOUT_TOKEN: [&str; 5] = [
     "/yandex.cloud.iam.v1.IamTokenService/Create",
 ];
 
+/// Methods that only describe the cluster or the caller. Operators need them most without a quorum, so they accept a token that
+/// is valid as far as this node knows.
+const STATUS: [&str; 5] = [
+    "/mainstay.v1.ClusterService/GetLogLevel",
+    "/mainstay.v1.ClusterService/GetStatistics",
+    "/mainstay.v1.ClusterService/GetStatus",
+    "/mainstay.v1.ClusterService/ListAttention",
+    "/mainstay.v1.TokenService/GetCaller",
+];
+
 impl ApiContext {
     /// Adds the service that operates a running node.
     #[must_use]
@@ -146,14 +156,26 @@ impl TokenCheck for ApiContext {
 
     async fn check(&self, method: &str, headers: &HeaderMap) -> Result<(), Status> {
         if self.is_needed(method) {
-            let uses = &self.options().token_uses;
-            let identity = TokenIdentity::identify(self.cluster(), uses, headers).await;
-            identity.inspect_err(|status| {
+            let (cluster, uses) = (self.cluster(), &self.options().token_uses);
+            let checked = async {
+                // A node without a lease may have missed a revocation.
+                let is_current = cluster.is_serving();
+                TokenIdentity::identify(cluster, uses, headers).await?;
+                if !is_current && !STATUS.contains(&method) {
+                    cluster.read().await?;
+                }
+                Ok(())
+            };
+            checked.await.inspect_err(|status: &Status| {
                 if status.code() == Code::Unauthenticated && headers.contains_key(AUTHORIZATION) {
                     audit::unauthenticated(method, request_id::in_headers(headers));
                 }
             })?;
         }
         Ok(())
+    }
+
+    fn check_current(&self) -> Result<(), Status> {
+        Ok(self.cluster().check_caller(&self.cluster().newest())?)
     }
 }

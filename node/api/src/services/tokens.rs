@@ -87,7 +87,8 @@ impl TokenService for TokenHandler {
         };
         let granted = Granted {
             id: &token.id,
-            name: &token.name,
+            token: None,
+            name: Some(&token.name),
             grant: token.grant.as_ref(),
             expires_at: token.expires_at,
         };
@@ -114,13 +115,9 @@ impl TokenService for TokenHandler {
         };
         let all = request.get_ref().all;
         let tokens = state.tokens().iter();
-        let tokens = tokens.filter(|token| match &token.parent {
-            None => true,
-            // One whose parent was revoked no longer works.
-            Some(TokenParent::Token(id) | TokenParent::Account(id)) => {
-                all && name_of(state.tokens(), id).is_some()
-            }
-        });
+        // At the earliest time nothing has expired, so this leaves out only what derives from something revoked.
+        let is_revoked = |token: &Token| !state.tokens().is_valid(token.id, WallTime(i64::MIN));
+        let tokens = tokens.filter(|token| token.parent.is_none() || all && !is_revoked(token));
         Ok(Response::new(ListTokensResponse {
             tokens: tokens.map(|token| info(token)).collect(),
             missing_nodes,
@@ -151,7 +148,8 @@ impl TokenService for TokenHandler {
         };
         let granted = Granted {
             id: &account.id,
-            name: &account.name,
+            token: None,
+            name: Some(&account.name),
             grant: account.grant.as_ref(),
             expires_at: 0,
         };
@@ -340,7 +338,7 @@ fn grant_of(context: &ApiContext, asked: Option<&TokenGrant>) -> Result<catalog:
     Ok(catalog::Grant { role, folder })
 }
 
-fn grant_info(grant: &catalog::Grant) -> TokenGrant {
+pub(super) fn grant_info(grant: &catalog::Grant) -> TokenGrant {
     TokenGrant {
         role: grant.role.label().to_owned(),
         folder_id: grant
@@ -363,6 +361,7 @@ fn token_info(token: &Token) -> TokenInfo {
         expires_at: token.expires_at.map_or(0, |at| at.0),
         parent: parent.unwrap_or_default(),
         last_used_at: 0,
+        person: tokens::person_of(token).unwrap_or_default().to_owned(),
     }
 }
 

@@ -9,13 +9,17 @@
 
 use std::{
     convert::Infallible,
+    future::poll_fn,
+    pin::pin,
     sync::{Arc, OnceLock, Weak},
     time::{Duration, Instant},
 };
 
 use bytes::{BufMut, Bytes, BytesMut};
+use futures_util::stream;
 use http::{HeaderMap, HeaderValue, Request, Response, header};
-use http_body_util::{BodyExt, Full};
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::Frame;
 use mainstay_proto::mainstay::v1::PublishRequest;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tonic::{Code, Status, body::Body, service::Routes};
@@ -37,8 +41,8 @@ const AT_ONCE: usize = 1_024;
 /// The longest that a call over the network may take, whatever its client allows. The slowest wait is that of a revocation for a node
 /// to be declared down, a few seconds; an import of 2,000 items takes less than this on a slow disk.
 const LONGEST: Duration = Duration::from_secs(120);
-/// Methods whose names begin so end when their caller hangs up or its deadline passes: they change no resource, and some
-/// wait or generate load for long. All others run to their end, or a caller could make a change without its audit line.
+/// Methods whose names begin so end when their caller hangs up, its deadline passes or its token ends: they change no resource,
+/// and some wait or generate load for long. All others run to their end, or a caller could make a change without its audit line.
 const CANCELLABLE: [&str; 5] = ["Get", "List", "Measure", "Publish", "Tail"];
 /// Length prefix and flag of a message of gRPC.
 pub(super) const PREFIX: usize = 5;
@@ -215,7 +219,7 @@ impl Dispatcher {
         result
     }
 
-    /// As [`Self::call`], for a method that answers with a stream. It takes as long as its client reads.
+    /// As [`Self::call`], for a method that answers with a stream. It takes as long as its client reads and its token is valid.
     pub(super) async fn stream(&self, call: Call) -> Result<Response<Body>, Status> {
         let method = call.method.clone();
         let began = Instant::now();
@@ -234,7 +238,43 @@ impl Dispatcher {
         self.check(&call).await?;
         let request = request(&call)?;
         let Ok(response) = within(LONGEST, self.routes().oneshot(request)).await?;
-        Ok(response)
+        Ok(response.map(|body| self.end_with_token(body)))
+    }
+
+    /// The connection polls a body outside its call, so each frame restores the caller.
+    fn end_with_token(&self, body: Body) -> Body {
+        // The trailers of a refusal are in the head, and no frame may follow them.
+        if hyper::body::Body::is_end_stream(&body) {
+            return body;
+        }
+        let (dispatcher, caller) = (self.clone(), CallerRecord::current());
+        let frames = stream::unfold(Some(body), move |body| {
+            let dispatcher = dispatcher.clone();
+            Arc::clone(&caller).scope(async move {
+                let mut body = body?;
+                match dispatcher.while_token_is_valid(body.frame()).await {
+                    Ok(frame) => Some((frame?, Some(body))),
+                    Err(status) => {
+                        let mut trailers = HeaderMap::new();
+                        let added = status.add_header(&mut trailers);
+                        Some((added.map(|()| Frame::trailers(trailers)), None))
+                    }
+                }
+            })
+        });
+        Body::new(StreamBody::new(frames))
+    }
+
+    /// Checks the caller's token whenever `work` wakes, so that it does nothing after a wait in which the token has ended.
+    async fn while_token_is_valid<T>(&self, work: impl Future<Output = T>) -> Result<T, Status> {
+        let mut work = pin!(work);
+        poll_fn(|context| {
+            if let Some(tokens) = &self.inner.tokens {
+                tokens.check_current()?;
+            }
+            work.as_mut().poll(context).map(Ok)
+        })
+        .await
     }
 
     /// One of [`AT_ONCE`].
@@ -255,7 +295,8 @@ impl Dispatcher {
         let waiting = Arc::new(());
         let waiter = Waiter(Arc::downgrade(&waiting));
         if is_cancellable(&call.method.path) {
-            return within(allowed, self.handle(call, waiter)).await?;
+            let work = self.while_token_is_valid(self.handle(call, waiter));
+            return within(allowed, work).await??;
         }
         let dispatcher = self.clone();
         let work = async move { within(longest, dispatcher.handle(call, waiter)).await? };
@@ -282,7 +323,7 @@ impl Dispatcher {
             .map_err(|_| Status::unavailable("the node is shutting down"))
     }
 
-    /// Refuses a message that breaks the limits of its fields.
+    /// Refuses a message that breaks the limits of its fields, and a token that has ended since [`Self::admit`].
     async fn check(&self, call: &Call) -> Result<(), Status> {
         let inner = self.inner.clone();
         let (method, bytes) = (call.method.clone(), call.message.bytes.clone());
@@ -290,7 +331,13 @@ impl Dispatcher {
             inner.validator.check(&method, &bytes)
         })
         .await
-        .unwrap_or_else(|| Err(Status::unavailable("the node is shutting down")))
+        .unwrap_or_else(|| Err(Status::unavailable("the node is shutting down")))?;
+        match (&self.inner.tokens, &call.origin) {
+            (Some(tokens), Origin::Network { .. }) => {
+                tokens.check(&call.method.path, &call.headers).await
+            }
+            _ => Ok(()),
+        }
     }
 
     async fn handle(&self, call: Call, waiter: Waiter) -> Result<Answer, Status> {
@@ -398,8 +445,6 @@ fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
 
 #[cfg(test)]
 mod tests {
-    use std::pin::pin;
-
     use futures_util::FutureExt;
 
     use super::*;

@@ -1,10 +1,12 @@
-//! Who makes the current call, and from where. It is task-local, so that no audit line of a handler can lack it.
+//! Who makes the current call, and from where. It is task-local, so that no audit line, read or command of a handler
+//! can lack it.
 
 use std::{
     net::IpAddr,
     sync::{Arc, OnceLock},
 };
 
+use mainstay_core::ids::ResourceId;
 use tokio::task::futures::TaskLocalFuture;
 
 /// The other end of a connection. Its server adds it to the extensions of each request, so no header can set it.
@@ -19,6 +21,7 @@ pub enum Peer {
 pub(crate) struct CallerRecord {
     peer: Option<Peer>,
     name: OnceLock<Arc<str>>,
+    token: OnceLock<ResourceId>,
 }
 
 tokio::task_local! {
@@ -31,7 +34,8 @@ impl CallerRecord {
         if let Some(Peer::User(user)) = peer {
             name.get_or_init(|| format!("uid {user}").into());
         }
-        Arc::new(Self { peer, name })
+        let token = OnceLock::new();
+        Arc::new(Self { peer, name, token })
     }
 
     /// An empty one outside a call.
@@ -50,6 +54,16 @@ impl CallerRecord {
 
     pub(crate) fn name(&self) -> Option<&str> {
         self.name.get().map(|name| &**name)
+    }
+
+    pub(crate) fn set_token(&self, token: ResourceId) {
+        self.token.get_or_init(|| token);
+    }
+
+    /// The token of the current call; `None` on the local socket, for methods that need none, and outside a call.
+    pub(crate) fn token() -> Option<ResourceId> {
+        let token = CURRENT.try_with(|caller| caller.token.get().copied());
+        token.ok().flatten()
     }
 
     pub(crate) fn address(&self) -> Option<String> {

@@ -1,7 +1,7 @@
 //! Whether a request may be looked at: asked before its body, its path or its message are read.
 //!
-//! So nobody without a token learns what a method expects, or makes the node parse. Handlers check the token again, since it
-//! may end while the body comes.
+//! So nobody without a token learns what a method expects, or makes the node parse. It is asked again before the handler runs,
+//! since the token may end while the body comes.
 
 use std::fmt;
 
@@ -17,4 +17,9 @@ pub(crate) trait TokenCheck: fmt::Debug + Send + Sync + 'static {
 
     /// Refuses a request that needs a token and has no valid one. `method` is `/package.Service/Method`.
     async fn check(&self, method: &str, headers: &HeaderMap) -> Result<(), Status>;
+
+    /// Fails if this node knows that the token of the current call has ended.
+    fn check_current(&self) -> Result<(), Status> {
+        Ok(())
+    }
 }

@@ -5,10 +5,31 @@ use std::{fmt, net::IpAddr, path::PathBuf};
 use http::Uri;
 use mainstay_core::state::catalog::{Grant, Role};
 use mainstay_files::secret::{self, Lookalike};
+use ring::digest::{SHA256, digest};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Error, error::rule};
+
+/// Hosts of issuers at which anybody can have an account.
+const PUBLIC_HOSTS: [&str; 14] = [
+    "accounts.google.com",
+    "api.login.yahoo.com",
+    "appleid.apple.com",
+    "codeberg.org",
+    "discord.com",
+    "gitea.com",
+    "gitlab.com",
+    "huggingface.co",
+    "login.live.com",
+    "login.salesforce.com",
+    "orcid.org",
+    "slack.com",
+    "www.facebook.com",
+    "www.linkedin.com",
+];
+/// The tenant of all personal accounts at Microsoft.
+const PUBLIC_TENANT: &str = "9188040d-6c67-4c5b-b112-36a304b66dad";
 
 /// `[oidc]`
 #[derive(Clone, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
@@ -82,6 +103,49 @@ impl Oidc {
         let is_secure =
             uri.scheme_str() == Some("https") || uri.scheme_str() == Some("http") && is_loopback;
         is_secure && !host.is_empty() && !has_user && !url.contains('#')
+    }
+
+    /// Equal on nodes that give each person the same role.
+    pub fn digest(&self) -> String {
+        let settings = serde_json::json!([self.issuer, self.groups_claim, self.roles]);
+        let hash = digest(&SHA256, settings.to_string().as_bytes());
+        let bytes = hash.as_ref().iter().take(6);
+        let number = bytes.fold(0, |number, byte| number << 8 | u64::from(*byte));
+        format!("{number:012x}")
+    }
+
+    /// Of entries of `roles` that never match, or that let everybody change something.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let (mut warnings, mut earlier) = (Vec::new(), Vec::<(&String, &str)>::new());
+        for entry in &self.roles {
+            let Some((group, grant)) = Self::role(entry) else {
+                continue;
+            };
+            let is_address = group.starts_with("email:") || self.groups_claim == "email";
+            let covers = |other: &str| {
+                other == "*" || other == group || is_address && other.eq_ignore_ascii_case(group)
+            };
+            if let Some((first, _)) = earlier.iter().find(|(_, other)| covers(other)) {
+                warnings.push(format!(
+                    "oidc.roles: {entry:?} has no effect, because the first entry that matches decides, and {first:?} comes before it"
+                ));
+            } else if group == "*" && !matches!(grant.role, Role::Viewer | Role::Operator) {
+                warnings.push(format!(
+                    "oidc.roles: {entry:?} lets everybody with an account at {} make changes or publish; name a group instead",
+                    self.issuer
+                ));
+            }
+            earlier.push((entry, group));
+        }
+        warnings
+    }
+
+    fn has_public_issuer(&self) -> bool {
+        let issuer = self.issuer.to_ascii_lowercase().parse::<Uri>();
+        issuer.is_ok_and(|uri| {
+            uri.host().is_some_and(|host| PUBLIC_HOSTS.contains(&host))
+                || uri.path().contains(PUBLIC_TENANT)
+        })
     }
 
     pub(super) fn validate(&self, has_api: bool, has_secrets: bool) -> Result<(), Error> {
@@ -174,8 +238,9 @@ impl Oidc {
                 whole,
                 &found,
             )?;
-            let admits_all = self.issuer == Self::GOOGLE && group == "*";
-            let instead = "must not admit every Google account: use email:ADDRESS, or your domain with groups_claim = \"hd\"";
+            let admits_all = group == "*" && self.has_public_issuer();
+            let instead = "must not have * for an issuer at which anybody can have an account: use a group or email:ADDRESS, or at Google \
+                           your domain with groups_claim = \"hd\"";
             rule(!admits_all, "oidc.roles", instead, &found)?;
         }
         Ok(())

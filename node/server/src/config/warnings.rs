@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::{Config, ProxyProtocol, addresses::is_host_and_port, variables};
+use crate::config::{Config, Oidc, ProxyProtocol, addresses::is_host_and_port, variables};
 
 impl Config {
     /// A sentence for each, with its key or variable.
     pub fn warnings(&self, environment: &BTreeMap<String, String>) -> Vec<String> {
         let mut warnings = self.of_listeners();
         warnings.extend(self.of_other_nodes());
+        warnings.extend(self.oidc.iter().flat_map(Oidc::warnings));
         for word in self.log.unknown_words() {
             warnings.push(format!(
                 "log.level: {word:?} is not a level (error, warn, info, debug, trace or off) and is treated as a module name"

@@ -1,11 +1,12 @@
 //! `mainstay token …`: tokens and service accounts, by the local socket.
 
-use std::path::Path;
+use std::{collections::BTreeSet, path::Path};
 
 use mainstay_client::{
     output::{Printer, Table, Value},
     record,
 };
+use mainstay_core::plural::counted;
 use mainstay_proto::mainstay::v1::{
     CreateServiceAccountRequest, CreateServiceAccountResponse, CreateTokenRequest,
     DeleteServiceAccountRequest, ListServiceAccountsRequest, ListTokensRequest, RevokeTokenRequest,
@@ -54,7 +55,10 @@ pub(super) async fn run(command: TokenCommand, printer: &Printer) -> Result<(), 
         }
         TokenCommand::Revoke { id, name, data } => {
             if let Some(name) = name {
-                revoke_all(&name, &data).await?;
+                let revoked = revoke_all(&name, &data).await?;
+                let (table, count) = (token_table(&revoked), counted(revoked.len(), "token"));
+                let value = Value::list(&revoked, |token| token_value(token, None));
+                printer.report(value, &format!("{table}revoked {count}\n"))?;
             } else if let Some(id) = id {
                 let request = RevokeTokenRequest { id };
                 let ask = async |client: Client| client.tokens().revoke(request).await;
@@ -66,9 +70,10 @@ pub(super) async fn run(command: TokenCommand, printer: &Printer) -> Result<(), 
     Ok(())
 }
 
-async fn revoke_all(name: &str, data: &Path) -> Result<(), Failure> {
+/// Revokes the tokens with this name, and all other sessions of the people whose sessions they are.
+async fn revoke_all(name: &str, data: &Path) -> Result<Vec<TokenInfo>, Failure> {
     let ask = async |client: Client| client.tokens().list(ListTokensRequest::default()).await;
-    let mut tokens = call(data, ask).await?.tokens;
+    let tokens = call(data, ask).await?.tokens;
     // The address of a person is stored in lower case.
     let is_person = name.starts_with("oidc:") && name.contains('@');
     // It also has its combining marks escaped.
@@ -77,16 +82,28 @@ async fn revoke_all(name: &str, data: &Path) -> Result<(), Failure> {
         false => letter.escape_debug().to_string(),
     });
     let escaped: String = escaped.collect();
-    tokens.retain(|token| {
+    let has_name = |token: &TokenInfo| {
         token.name == name || is_person && token.name.eq_ignore_ascii_case(&escaped)
-    });
+    };
+    let sessions = tokens
+        .iter()
+        .filter(|token| has_name(token) && !token.person.is_empty());
+    let people = BTreeSet::from_iter(sessions.map(|token| token.person.clone()));
+    let (tokens, others): (Vec<_>, Vec<_>) = tokens
+        .into_iter()
+        .partition(|token| has_name(token) || people.contains(&token.person));
+    if is_person {
+        warn_of_sessions_without_address(&others);
+    }
     if tokens.is_empty() {
         return Err(Failure::Refused(format!(
             "no token has the name {name:?}; see `mainstay token list`"
         )));
     }
-    for token in tokens {
-        let request = RevokeTokenRequest { id: token.id };
+    for token in &tokens {
+        let request = RevokeTokenRequest {
+            id: token.id.clone(),
+        };
         let ask = async |client: Client| match client.tokens().revoke(request).await {
             // Its owner has just signed out, which must not keep the others alive.
             Err(status) if status.code() == Code::NotFound => {
@@ -96,7 +113,20 @@ async fn revoke_all(name: &str, data: &Path) -> Result<(), Failure> {
         };
         call(data, ask).await?;
     }
-    Ok(())
+    Ok(tokens)
+}
+
+/// Nothing links such a session to an address, unless its person also has a session with one.
+fn warn_of_sessions_without_address(tokens: &[TokenInfo]) {
+    let has_address = |token: &TokenInfo| token.name.replace("\\@", "").contains('@');
+    let sessions = tokens.iter().filter(|token| !token.person.is_empty());
+    let count = sessions.filter(|token| !has_address(token)).count();
+    if count > 0 {
+        logging::plain_line(&format!(
+            "not revoked: {} without a verified address, named oidc:SUBJECT; look for this person's subject in `mainstay token list`",
+            counted(count, "session")
+        ));
+    }
 }
 
 async fn account(command: AccountCommand, printer: &Printer) -> Result<(), Failure> {

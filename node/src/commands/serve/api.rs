@@ -8,7 +8,7 @@ use mainstay_server::{
         control,
         monitoring::{QueueTimes, TokenUses},
     },
-    config::Config,
+    config::{Config, Oidc},
     integrations::Forwarding,
     mqtt::shards::Publisher,
     runtime::{
@@ -80,6 +80,10 @@ pub(super) async fn services(
     context.set_mqtt_ports([plain, secure].map(|address| address.map_or(0, |one| one.port())));
     if let Some(oidc) = &config.oidc {
         context.set_oidc(oidc.clone());
+    }
+    if settings.is_some() {
+        let digest = config.oidc.as_ref().map_or("none".to_owned(), Oidc::digest);
+        node.raft.set_oidc_digest(digest);
     }
     let api = context.add_to(ApiBuilder::new(tasks).await?);
     report_health(api.health(), control, tasks);

@@ -18,9 +18,8 @@ pub(super) async fn finalize(
     control: &control::Handle,
     raft: &raft::RaftHandle,
 ) -> Result<FinalizeClusterResponse, Status> {
-    let unavailable = |error: control::Unavailable| Status::unavailable(error.to_string());
     // With it comes the newest membership.
-    let state = control.linearizable_state().await.map_err(unavailable)?;
+    let state = control.linearizable_state().await?;
     let (before, newest) = (state.level(), FeatureLevel::NEWEST);
     let details = raft.patient_member_details().await;
     let state = control.state();
@@ -37,7 +36,7 @@ pub(super) async fn finalize(
             // It may have been committed all the same.
             now = now.max(control.state().level());
             if now == before {
-                return Err(unavailable(error));
+                return Err(error.into());
             }
             held_by.push(format!("a step failed, run the command again: {error}"));
             break;

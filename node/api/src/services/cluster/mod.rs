@@ -36,6 +36,7 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::{
     cluster::{control, monitoring::Observer, raft::RaftHandle},
+    cluster_state::for_caller,
     context::{api_context::ApiContext, audit, to_proto::quoted},
     drain::{Drainer, EndRequest},
     identity::rights::{self, Action},
@@ -125,7 +126,8 @@ impl ClusterService for ClusterHandler {
         &self,
         request: Request<FinalizeClusterRequest>,
     ) -> Result<Response<FinalizeClusterResponse>, Status> {
-        let work = finalize::finalize(&self.node.control, &self.node.raft);
+        let control = for_caller(&self.node.control);
+        let work = finalize::finalize(&control, &self.node.raft);
         self.as_admin(&request, "", work).await
     }
 
@@ -141,7 +143,8 @@ impl ClusterService for ClusterHandler {
         &self,
         request: Request<SkipDamagedRequest>,
     ) -> Result<Response<SkipDamagedResponse>, Status> {
-        let work = skip_damaged::skip(&self.node.control, &self.node.raft, *request.get_ref());
+        let control = for_caller(&self.node.control);
+        let work = skip_damaged::skip(&control, &self.node.raft, *request.get_ref());
         self.as_admin(&request, "", work).await
     }
 
@@ -149,7 +152,8 @@ impl ClusterService for ClusterHandler {
         &self,
         request: Request<RecoverDataGroupRequest>,
     ) -> Result<Response<RecoverDataGroupResponse>, Status> {
-        let work = recover_group::recover(&self.node.control, &self.node.raft, request.get_ref());
+        let control = for_caller(&self.node.control);
+        let work = recover_group::recover(&control, &self.node.raft, request.get_ref());
         self.as_admin(&request, "", work).await
     }
 
@@ -157,7 +161,8 @@ impl ClusterService for ClusterHandler {
         &self,
         request: Request<EvacuateNodesRequest>,
     ) -> Result<Response<EvacuateNodesResponse>, Status> {
-        let work = members::evacuate(&self.node.control, &self.node.raft, request.get_ref());
+        let control = for_caller(&self.node.control);
+        let work = members::evacuate(&control, &self.node.raft, request.get_ref());
         self.as_admin(&request, &request.get_ref().nodes.join(","), work)
             .await
     }
@@ -176,7 +181,8 @@ impl ClusterService for ClusterHandler {
     ) -> Result<Response<RemoveMemberResponse>, Status> {
         let (node, asked) = (&self.node, &request.get_ref().member);
         let work = async {
-            let (member, is_gone) = members::remove(&node.control, &node.raft, asked).await?;
+            let (member, is_gone) =
+                members::remove(&for_caller(&node.control), &node.raft, asked).await?;
             Ok(RemoveMemberResponse {
                 name: member.name,
                 id: member.node.0,
@@ -214,7 +220,7 @@ impl ClusterService for ClusterHandler {
     ) -> Result<Response<LeaveClusterResponse>, Status> {
         let work = async {
             self.check_node(&request, &request.get_ref().node)?;
-            members::begin_to_leave(&self.node.control, &self.node.end).await?;
+            members::begin_to_leave(&for_caller(&self.node.control), &self.node.end).await?;
             Ok(LeaveClusterResponse {})
         };
         let response = self.as_admin(&request, &self.node.name, work).await?;

@@ -307,6 +307,7 @@ mod tests {
             committed: Index(1),
             drains: false,
             max_voters: None,
+            oidc_digest: None,
             warnings: Vec::new(),
             snapshot_progress: None,
         }

@@ -5,7 +5,7 @@
 mod person;
 mod provider;
 
-use std::{cmp::Reverse, sync::Arc, time::Duration};
+use std::{cmp::Reverse, io, sync::Arc, time::Duration};
 
 use mainstay_core::{
     state::{
@@ -134,7 +134,7 @@ impl OidcHandler {
         let (entry, grant) = role.inspect_err(|_| line.groups = Some(person.groups().to_vec()))?;
         line.entry = Some(entry.to_owned());
         let NewToken { secret, token } = self
-            .add_token(&name, grant, provider.config.session_hours)
+            .add_token(&person.subject, &name, grant, provider.config.session_hours)
             .await?;
         let expires_at = token.expires_at.map(to_proto::time);
         line.revoked = self.end_oldest_sessions(&token).await;
@@ -145,10 +145,18 @@ impl OidcHandler {
         })
     }
 
-    async fn add_token(&self, name: &str, grant: Grant, hours: u32) -> Result<NewToken, Status> {
+    async fn add_token(
+        &self,
+        subject: &str,
+        name: &str,
+        grant: Grant,
+        hours: u32,
+    ) -> Result<NewToken, Status> {
         let now = self.context.cluster().now();
-        let minted = tokens::secret().and_then(|secret| tokens::mint(secret, grant, name, now));
-        let mut minted = minted.map_err(|error| Status::internal(error.to_string()))?;
+        let internal = |error: io::Error| Status::internal(error.to_string());
+        let secret = tokens::secret().map_err(internal)?;
+        let mut minted = tokens::mint(secret, grant, name, now).map_err(internal)?;
+        minted.token.id = tokens::session_id(subject).map_err(internal)?;
         minted.token.expires_at = Some(WallTime(now.0.saturating_add(i64::from(hours) * HOUR)));
         let edit = Edit::AddToken(Box::new(minted.token.clone()));
         match self.context.cluster().propose(self.change(edit)).await? {

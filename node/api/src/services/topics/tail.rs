@@ -67,11 +67,8 @@ pub(super) async fn poll(
             break batch;
         }
     };
-    // The token may have been revoked during the wait.
-    let (caller, state) = (
-        context.authenticate(call).await?,
-        context.cluster().newest(),
-    );
+    // The messages come from other nodes, which may know of a revocation that this one has missed.
+    let state = context.cluster().read().await?;
     caller.space(&state, Action::ReadPayloads, &request.space_id)?;
     Ok(v1::TailResponse {
         cursor: tail.cursor.to_string(),

@@ -123,7 +123,11 @@ impl Control {
         let taken = self
             .running_with_context(now)
             .is_some_and(|(running, context, _)| {
-                if let Command::EndSession(end) = &mut command {
+                let inner = match &mut command {
+                    Command::WithToken { command, .. } => command,
+                    other => other,
+                };
+                if let Command::EndSession(end) = inner {
                     end.at = running.duties.estimate().map(|clock| clock.read(now));
                 }
                 context

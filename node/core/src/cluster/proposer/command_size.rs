@@ -11,6 +11,7 @@ const FIXED: usize = 96;
 pub(super) fn of(command: &Command) -> usize {
     FIXED
         + match command {
+            Command::WithToken { command, .. } => of(command),
             Command::Change(change) => change.bytes(),
             Command::Claim(claim) => of_claim(claim),
             Command::ClaimAt { claim, .. } => of_claim(claim) + 32,

@@ -110,6 +110,13 @@ pub struct Token {
 }
 
 impl Token {
+    /// The token that requested this one for a service account, and that it ends with too. Such a token has no name of its own, so
+    /// `name` stores the ID, which lets every feature level keep it.
+    fn requester(&self) -> Option<ResourceId> {
+        let is_for_account = matches!(self.parent, Some(TokenParent::Account(_)));
+        self.name.parse().ok().filter(|_| is_for_account)
+    }
+
     /// `None` if it does not expire.
     fn lifetime(&self) -> Option<Duration> {
         self.expires_at.map(|end| end.since(self.created_at))
@@ -178,7 +185,7 @@ impl Tokens {
         }
         if token
             .parent
-            .is_some_and(|parent| !self.is_valid(parent, now))
+            .is_some_and(|parent| !self.are_parents_valid(parent, now))
         {
             return Err(Conflict::NotFound);
         }
@@ -249,9 +256,19 @@ impl Tokens {
     /// The token of a secret, if it is valid, with all tokens and accounts that it was made with.
     pub fn find(&self, hash: &TokenHash, now: WallTime) -> Option<&Arc<Token>> {
         let id = self.by_hash.get(hash)?;
-        self.is_valid(TokenParent::Token(*id), now)
-            .then(|| self.by_id.get(id))
-            .flatten()
+        self.by_id.get(id).filter(|_| self.is_valid(*id, now))
+    }
+
+    /// Whether neither a token nor anything that it derives from is revoked or has expired.
+    pub fn is_valid(&self, id: ResourceId, now: WallTime) -> bool {
+        self.requesters(id)
+            .all(|id| self.are_parents_valid(TokenParent::Token(id), now))
+    }
+
+    /// A token, the one that requested it for a service account, and so on.
+    pub fn requesters(&self, id: ResourceId) -> impl Iterator<Item = ResourceId> {
+        // The bound ends a cycle, which only damaged data can have.
+        std::iter::successors(Some(id), |id| self.by_id.get(id)?.requester()).take(MAX_TOKENS)
     }
 
     /// A token by its ID, expired or not.
@@ -330,7 +347,7 @@ impl Tokens {
         looked_at.get(max).map(|(id, _)| *id)
     }
 
-    fn is_valid(&self, from: TokenParent, now: WallTime) -> bool {
+    fn are_parents_valid(&self, from: TokenParent, now: WallTime) -> bool {
         let mut next = Some(from);
         for _ in 0..MAX_ANCESTORS {
             match next {

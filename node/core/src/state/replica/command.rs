@@ -3,12 +3,15 @@
 //! The encoding is postcard behind a version byte: new variants go to the end of an enum, a changed struct
 //! is a new variant. So each release can read what the one before it wrote.
 
-use std::{ops::Range, sync::Arc};
+use std::{cell::Cell, ops::Range, sync::Arc};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 
 use crate::{
-    ids::{ConnId, Epoch, Incarnation, Index, LogPosition, NodeId, Principal, SessionKey, SpaceId},
+    ids::{
+        ConnId, Epoch, Incarnation, Index, LogPosition, NodeId, Principal, ResourceId, SessionKey,
+        SpaceId,
+    },
     protocol::{
         body::Body,
         codec::{PacketId, QoS},
@@ -247,6 +250,25 @@ pub enum Command {
     },
     /// `None` says that no follower is expected any more.
     RecordFollower(Option<BackupFollower>),
+    /// A command of an API call, which is refused unless the caller's token is still valid. From feature level 11 on.
+    WithToken {
+        token: ResourceId,
+        /// The proposer's time of day, by which tokens expire.
+        at: WallTime,
+        #[serde(deserialize_with = "inner_command")]
+        command: Box<Self>,
+    },
+}
+
+/// Refuses a second level of [`Command::WithToken`], so that no input can exhaust the stack.
+fn inner_command<'de, D: Deserializer<'de>>(input: D) -> Result<Box<Command>, D::Error> {
+    thread_local!(static IS_INSIDE: Cell<bool> = const { Cell::new(false) });
+    if IS_INSIDE.replace(true) {
+        return Err(de::Error::custom("a command has two tokens"));
+    }
+    let command = Box::deserialize(input);
+    IS_INSIDE.set(false);
+    command
 }
 
 /// The last confirmation of `mainstay backup follow`.
@@ -398,6 +420,7 @@ impl Command {
             Self::Publish(store) => store.grows(),
             Self::Append { .. } => true,
             Self::File(command) => command.grows(),
+            Self::WithToken { command, .. } => command.grows(),
             _ => false,
         }
     }

@@ -68,6 +68,9 @@ pub enum Refusal {
         "the cluster's disks are nearly full (limits.min_free_disk_bytes and min_free_disk_percent) or a node is near its memory limit, so new data is refused; `mainstay cluster status` names the nodes"
     )]
     DiskFull,
+    /// Of [`super::Command::WithToken`].
+    #[error("the token is revoked or expired")]
+    TokenInvalid,
 }
 
 /// A message that each node delivers to its own connected subscribers.

@@ -72,6 +72,8 @@ mod random_log;
 #[cfg(test)]
 mod random_plan;
 #[cfg(test)]
+mod recorded_test;
+#[cfg(test)]
 mod session_grants_test;
 #[cfg(test)]
 mod session_limits_test;
@@ -83,6 +85,8 @@ mod spaces_test;
 mod streams_test;
 #[cfg(test)]
 mod testing;
+#[cfg(test)]
+mod token_test;
 
 pub use apply_bug::ApplyBug;
 pub use backlogs::SwitchDelay;

@@ -185,6 +185,7 @@ impl Driver {
             shared: shared.clone(),
             drained: drained_receiver,
             raft: parts.raft.clone(),
+            token: None,
         };
         let mut control = Control::new(config, parts.lease_end.clone(), seed);
         if parts.raft.expects_data_groups() {

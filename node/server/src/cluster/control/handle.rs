@@ -11,7 +11,7 @@ use std::{
 use arc_swap::ArcSwap;
 use mainstay_core::{
     cluster::lease::LeaseEnd,
-    ids::{Index, NodeSlot},
+    ids::{Index, NodeSlot, ResourceId},
     state::{
         catalog::Change,
         replica::{Command, FeatureLevel, Outcome, Refusal, Replica},
@@ -49,6 +49,9 @@ pub enum Unavailable {
     /// It would make the state larger, and the disks have no room.
     #[error("{}", Refusal::DiskFull)]
     DisksFull,
+    /// The token of [`Handle::with_token`] ended during the call.
+    #[error("{}", Refusal::TokenInvalid)]
+    TokenInvalid,
 }
 
 impl From<Unavailable> for tonic::Status {
@@ -57,6 +60,7 @@ impl From<Unavailable> for tonic::Status {
         match error {
             Unavailable::NoQuorum => Self::unavailable(message),
             Unavailable::DisksFull => Self::resource_exhausted(message),
+            Unavailable::TokenInvalid => Self::unauthenticated(message),
         }
     }
 }
@@ -68,6 +72,7 @@ pub struct Handle {
     pub(super) shared: Arc<SharedControl>,
     pub(super) drained: watch::Receiver<bool>,
     pub(super) raft: RaftHandle,
+    pub(super) token: Option<ResourceId>,
 }
 
 /// What the driver publishes.
@@ -101,6 +106,15 @@ impl StateReader {
 impl Handle {
     pub fn state_reader(&self) -> StateReader {
         StateReader(Arc::clone(&self.shared))
+    }
+
+    /// A handle whose commands take effect only while this API token is valid.
+    #[must_use]
+    pub fn with_token(&self, token: Option<ResourceId>) -> Self {
+        Self {
+            token,
+            ..self.clone()
+        }
     }
 
     pub fn raft(&self) -> &RaftHandle {
@@ -189,19 +203,38 @@ impl Handle {
         let deadline = clock::now() + PROPOSE_TIMEOUT;
         loop {
             let (reply, answer) = oneshot::channel();
-            let command = command.clone();
+            let command = self.bind_to_token(command.clone())?;
             self.asks
                 .send(HandleRequest::Propose { command, reply })
                 .await
                 .map_err(|_| Unavailable::NoQuorum)?;
             match answer.await.map_err(|_| Unavailable::NoQuorum)? {
                 Some(Outcome::Refused(Refusal::DiskFull)) => return Err(Unavailable::DisksFull),
+                Some(Outcome::Refused(Refusal::TokenInvalid)) => {
+                    return Err(Unavailable::TokenInvalid);
+                }
                 Some(outcome) => return Ok(outcome),
                 // Not taken: the lanes are full for the moment, or the node is starting an incarnation.
                 None if clock::now() < deadline => tokio::time::sleep(PROPOSE_PAUSE).await,
                 None => return Err(Unavailable::NoQuorum),
             }
         }
+    }
+
+    /// Apply checks the token from feature level 11 on. Below that, this is its last check.
+    fn bind_to_token(&self, command: Command) -> Result<Command, Unavailable> {
+        let Some(token) = self.token else {
+            return Ok(command);
+        };
+        let (state, at) = (self.state(), clock::wall_millis());
+        if !state.tokens().is_valid(token, at) {
+            return Err(Unavailable::TokenInvalid);
+        }
+        if state.level() < FeatureLevel::RELEASE_0_7 {
+            return Ok(command);
+        }
+        let command = Box::new(command);
+        Ok(Command::WithToken { token, at, command })
     }
 
     /// Proposes a change of the catalog and waits until every node that is up has applied it and closed the

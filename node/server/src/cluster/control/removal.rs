@@ -49,6 +49,7 @@ impl Handle {
             Ok(Outcome::Done(_) | Outcome::Unchanged) => Ok(()),
             Ok(Outcome::Refused(why)) => Err(RemovalError::Refused(why.to_string())),
             Err(Unavailable::NoQuorum | Unavailable::DisksFull) => Err(RemovalError::NoLeader),
+            Err(why @ Unavailable::TokenInvalid) => Err(RemovalError::Refused(why.to_string())),
         }
     }
 }

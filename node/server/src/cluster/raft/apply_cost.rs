@@ -52,6 +52,7 @@ impl EntryCost {
 
     fn of_kind(command: &Command) -> Self {
         match command {
+            Command::WithToken { command, .. } => Self::of_kind(command),
             Command::Claim(_)
             | Command::ClaimAt { .. }
             | Command::ClaimWithGrant(_)

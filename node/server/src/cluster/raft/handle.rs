@@ -420,6 +420,11 @@ impl RaftHandle {
         self.membership.set_apply_failing(is_failing);
     }
 
+    /// Makes `cluster status` warn while another member has a different digest of its settings for single sign-on.
+    pub fn set_oidc_digest(&self, digest: String) {
+        self.membership.set_oidc_digest(digest);
+    }
+
     /// Makes `cluster status` warn with this advice.
     pub fn set_stalled_update(&self, advice: Option<String>) {
         self.membership.set_stalled_update(advice);

@@ -49,7 +49,9 @@ use crate::{
     protocol::reason::DropReason,
     state::{
         data_groups::Relayed,
-        replica::{AppliedEntry, ApplyBug, Command, Effect, Entry, Lane, Outcome, Replica},
+        replica::{
+            AppliedEntry, ApplyBug, Command, Effect, Entry, Lane, Outcome, Refusal, Replica,
+        },
     },
 };
 
@@ -220,6 +222,10 @@ impl Replica {
         last_publish: &mut Option<publish::LastPublish<'a>>,
     ) -> Outcome {
         match command {
+            Command::WithToken { token, at, command } => match self.tokens.is_valid(*token, *at) {
+                true => self.apply_command(step, command, last_publish),
+                false => Outcome::Refused(Refusal::TokenInvalid),
+            },
             Command::Change(change) => self.change_by_hand(step, change),
             Command::Claim(claim) => self.claim(step, claim, None, None),
             Command::ClaimAt { claim, at, peer } => {

@@ -26,7 +26,9 @@ impl MembershipState {
         let (snapshot_received, snapshot_length) =
             self.shared.snapshot_progress.borrow().unwrap_or_default();
         let replicas = self.shared.node.replicas().into_iter();
+        let oidc_digest = self.findings().oidc_digest.clone();
         let details = NodeDetails {
+            oidc_digest,
             timing_scale: self.shared.timing_scale,
             snapshot_received,
             snapshot_length,

@@ -45,6 +45,8 @@ pub struct MemberDetails {
     pub drains: bool,
     /// Its `cluster.max_voters`; `None` before 0.3.0.
     pub max_voters: Option<usize>,
+    /// Of its settings for single sign-on; `None` without `[api]`, and before 0.7.0.
+    pub oidc_digest: Option<String>,
     /// Problems that it sees, in words.
     pub warnings: Vec<String>,
     /// Bytes of the snapshot that it is receiving: so far, and in all.
@@ -76,6 +78,7 @@ impl MemberDetails {
             committed: Index(0),
             drains: false,
             max_voters: None,
+            oidc_digest: None,
             warnings: Vec::new(),
             snapshot_progress: None,
             has_lost_chunks: false,
@@ -234,6 +237,7 @@ impl Releases {
             snapshot_progress: details
                 .filter(|told| told.snapshot_length > 0)
                 .map(|told| (told.snapshot_received, told.snapshot_length)),
+            oidc_digest: details.and_then(|told| text(&told.oidc_digest)),
             max_voters: details
                 .and_then(|told| told.max_voters)
                 .map(|max| max as usize),

@@ -66,6 +66,8 @@ pub(super) struct Findings {
     pub(super) is_apply_failing: bool,
     /// The advice while Kubernetes may not replace outdated pods.
     pub(super) stalled_update: Option<String>,
+    /// See `NodeDetails.oidc_digest`.
+    pub(super) oidc_digest: String,
 }
 
 impl MembershipState {

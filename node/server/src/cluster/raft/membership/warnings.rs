@@ -6,6 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
+    fmt::Display,
     sync::{Arc, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -61,6 +62,7 @@ impl MembershipState {
         // While the members disagree, this node's limit says nothing about the cluster.
         let max_voters = disagreement.is_none().then_some(self.policy.max_voters);
         all.extend(disagreement);
+        all.extend(oidc_disagreement(members));
         let members = self.shared.status().members;
         if members.len() > 1 || self.expects_others {
             all.extend(voter_count_warning(&members, max_voters));
@@ -89,6 +91,7 @@ impl MembershipState {
             // Foreign nodes are logged where their calls are refused.
             let mut current = self.connection_warnings();
             current.extend(max_voters_disagreement(&members));
+            current.extend(oidc_disagreement(&members));
             current.extend(self.findings().placement.clone());
             for warning in current.iter().filter(|warning| !logged.contains(*warning)) {
                 tracing::warn!("{warning}");
@@ -117,6 +120,10 @@ impl MembershipState {
 
     pub(crate) fn set_stalled_update(&self, advice: Option<String>) {
         self.findings().stalled_update = advice;
+    }
+
+    pub(crate) fn set_oidc_digest(&self, digest: String) {
+        self.findings().oidc_digest = digest;
     }
 
     pub(crate) fn set_separated_from(&self, peers: BTreeSet<NodeId>) {
@@ -183,23 +190,37 @@ fn responding(members: &[MemberDetails]) -> impl Iterator<Item = &MemberDetails>
 }
 
 fn max_voters_disagreement(members: &[MemberDetails]) -> Option<String> {
-    let mut by_value: BTreeMap<usize, BTreeSet<&str>> = BTreeMap::new();
+    let values = differing(members, |member| member.max_voters)?;
+    Some(format!(
+        "the members disagree on cluster.max_voters ({values}): set the same value on all nodes; until then the leader demotes no \
+         voter to meet its own"
+    ))
+}
+
+fn oidc_disagreement(members: &[MemberDetails]) -> Option<String> {
+    let values = differing(members, |member| member.oidc_digest.clone())?;
+    Some(format!(
+        "the members disagree on oidc.issuer, oidc.groups_claim or oidc.roles ({values}): set the same values on all nodes and \
+         restart them; until then a person's role depends on the node that signs them in"
+    ))
+}
+
+/// As `3 on n0, n1; 5 on n2`, if the members that report a value do not all have the same.
+fn differing<T: Ord + Display>(
+    members: &[MemberDetails],
+    value_of: impl Fn(&MemberDetails) -> Option<T>,
+) -> Option<String> {
+    let mut by_value: BTreeMap<T, BTreeSet<&str>> = BTreeMap::new();
     for member in responding(members) {
-        if let Some(value) = member.max_voters {
+        if let Some(value) = value_of(member) {
             by_value.entry(value).or_default().insert(&member.name);
         }
-    }
-    if by_value.len() < 2 {
-        return None;
     }
     let values = by_value
         .into_iter()
         .map(|(value, names)| format!("{value} on {}", Vec::from_iter(names).join(", ")));
-    Some(format!(
-        "the members disagree on cluster.max_voters ({}): set the same value on all nodes; until then the leader demotes no \
-         voter to meet its own",
-        values.collect::<Vec<_>>().join("; ")
-    ))
+    let values = Vec::from_iter(values);
+    (values.len() > 1).then(|| values.join("; "))
 }
 
 /// Warns if the cluster tolerates no failure, or has another number of voters than `max_voters`.
