@@ -209,6 +209,8 @@ fn target(edit: &Edit) -> String {
         Edit::Integration(_)
         | Edit::Stream(_)
         | Edit::Access(_)
+        | Edit::AccessIfUnchanged(..)
+        | Edit::IntegrationIfUnchanged(..)
         | Edit::ReportFile(_)
         | Edit::AddToken(_)
         | Edit::RemoveToken { .. }

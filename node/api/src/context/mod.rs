@@ -11,6 +11,7 @@ pub(crate) mod command_line;
 pub(crate) mod conflict;
 pub(crate) mod consequences;
 pub(crate) mod etag;
+pub(crate) mod field_mask;
 pub(crate) mod managed;
 pub(crate) mod node_services;
 pub(crate) mod paging;

@@ -65,6 +65,7 @@ async fn changes_need_the_feature_level_and_lists_do_not() {
         space_id: space_id.clone(),
         name: "issuer".to_owned(),
         spec: Some(jwt_issuer(1)),
+        update_mask: None,
     };
     let route = SetRouteRequest {
         space_id: space_id.clone(),
@@ -137,6 +138,9 @@ async fn limits_and_issuer_options_need_feature_level_8() {
             space_id: space_id.clone(),
             name: "issuer".to_owned(),
             spec: Some(spec),
+            update_mask: Some(prost_types::FieldMask {
+                paths: vec!["*".to_owned()],
+            }),
         };
         access.set_issuer(node.ask(request)).await.map(drop)
     };
@@ -175,6 +179,9 @@ async fn login_services_and_acl_claims_need_feature_level_8() {
             space_id: space_id.clone(),
             name: "issuer".to_owned(),
             spec: Some(spec),
+            update_mask: Some(prost_types::FieldMask {
+                paths: vec!["*".to_owned()],
+            }),
         };
         access.set_issuer(node.ask(request)).await.map(drop)
     };

@@ -204,6 +204,7 @@ impl Customer {
                 space_id: self.broker.clone(),
                 name: "new".to_owned(),
                 spec: Some(jwt_issuer(b'k')),
+                update_mask: None,
             };
             return request.encode_to_vec();
         }

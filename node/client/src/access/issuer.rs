@@ -2,11 +2,11 @@
 
 use std::{
     fs,
+    mem::discriminant,
     path::{Path, PathBuf},
     time::SystemTime,
 };
 
-use clap::ArgGroup;
 use mainstay_files::text;
 use mainstay_proto::mainstay::v1::{
     CertificateTrust, DeleteIssuerRequest, GetIssuerRequest, Issuer, IssuerSpec, JwtKey, JwtTrust,
@@ -17,7 +17,8 @@ use prost_types::Timestamp;
 
 use super::{
     Error,
-    login_service::{self, ServiceFlags, TestFlags, certificates},
+    changes::{self, Changes},
+    login_service::{self, ServiceFlags, TestFlags, certificates, refuse_given},
     show,
     user_flags::attribute,
 };
@@ -30,17 +31,47 @@ use crate::{
 pub(crate) const DEFAULT_CREATE_LIMIT: i64 = 100_000;
 /// The minimum of RFC 7518 for HS256.
 const STRONG_SECRET_BYTES: usize = 32;
+const CLEARABLE: [&str; 29] = [
+    "ignore-dates",
+    "jwt-key",
+    "jwks-url",
+    "jwks-ca",
+    "iss",
+    "aud",
+    "aud-claim",
+    "acl-claim",
+    "login-field",
+    "attribute",
+    "strict-attributes",
+    "devices",
+    "create",
+    "role",
+    "description",
+    "http-reply",
+    "http-field",
+    "http-form",
+    "http-get",
+    "header",
+    "bearer-token",
+    "username",
+    "password",
+    "target-ca-file",
+    "target-cert-file",
+    "target-key-file",
+    "timeout",
+    "cache",
+    "cache-on-error",
+];
 
 #[derive(Debug, clap::Subcommand)]
 pub enum IssuerCommand {
-    /// Trust a CA, a signer of JWTs, an HTTP service or an old broker, or replace all settings of an issuer.
-    // The generated usage would list all six sources of trust, of which one is enough.
-    #[command(override_usage = "mainstay issuer set [OPTIONS] <NAME>")]
+    /// Trust a CA, a signer of JWTs, an HTTP service or an old broker, or change the given settings of an issuer.
     #[command(after_help = "Examples:
   mainstay issuer set factory --registry sensors --ca-cert factory-ca.pem --devices --create
   mainstay issuer set sso --jwks-url https://sso.example.org/jwks --iss https://sso.example.org --aud mqtt --create --role readonly
   mainstay issuer set backend --http https://auth.example.org/mqtt --create --role sensor
-  mainstay issuer set old --mqtt mqtts://old.example.org:8883 --create --role sensor")]
+  mainstay issuer set old --mqtt mqtts://old.example.org:8883 --create --role sensor
+  mainstay issuer set sso --role sensor --clear create")]
     Set(Box<SetFlags>),
     /// Ask an issuer's HTTP service or old broker about a login, without storing anything.
     #[command(
@@ -75,28 +106,27 @@ pub struct WhichIssuer {
 }
 
 #[derive(Debug, clap::Args)]
-#[command(group = ArgGroup::new("trust").required(true).multiple(true))]
 pub struct SetFlags {
     #[command(flatten)]
     which: WhichIssuer,
     /// CA certificates (PEM or DER) that sign client certificates; can be repeated.
-    #[arg(long, value_name = "FILE", group = "trust")]
+    #[arg(long, value_name = "FILE")]
     #[arg(conflicts_with_all = ["jwt_key", "jwt_secret_file", "jwks_url", "jwks_ca", "iss", "aud", "aud_claim", "acl_claim"])]
     ca_cert: Vec<PathBuf>,
     /// Accept certificates that have expired or are not yet valid.
     #[arg(long, conflicts_with_all = ["jwt_key", "jwt_secret_file", "jwks_url"])]
     ignore_dates: bool,
-    /// Public keys that verify JWTs: PEM, a JWK or a JWK set; can be repeated.
-    #[arg(long, value_name = "FILE", group = "trust")]
+    /// Public keys that verify JWTs: PEM, a JWK or a JWK set; can be repeated. With --jwt-secret-file, it replaces all keys.
+    #[arg(long, value_name = "FILE")]
     jwt_key: Vec<PathBuf>,
     /// File that contains an HMAC secret for JWTs, or a secret reference; can be repeated.
-    #[arg(long, value_name = "FILE", group = "trust")]
+    #[arg(long, value_name = "FILE")]
     jwt_secret_file: Vec<PathBuf>,
     /// URL of the keys that verify JWTs; needs --iss and --aud.
-    #[arg(long, value_name = "URL", group = "trust")]
+    #[arg(long, value_name = "URL")]
     jwks_url: Option<Secret>,
     /// CA of the server at --jwks-url (default: system CAs).
-    #[arg(long, value_name = "FILE", requires = "jwks_url")]
+    #[arg(long, value_name = "FILE")]
     jwks_ca: Option<PathBuf>,
     /// Required value of the claim iss.
     #[arg(long, value_name = "TEXT")]
@@ -105,7 +135,7 @@ pub struct SetFlags {
     #[arg(long, value_name = "TEXT")]
     aud: Option<String>,
     /// Claim that must have the value of --aud (default: aud), such as client_id for Amazon Cognito's access tokens.
-    #[arg(long, value_name = "CLAIM", requires = "aud")]
+    #[arg(long, value_name = "CLAIM")]
     aud_claim: Option<String>,
     /// Claim with the user's rules, as an acl list of EMQX.
     #[arg(long, value_name = "CLAIM")]
@@ -117,7 +147,7 @@ pub struct SetFlags {
     /// Set the user's attribute NAME from a certificate field or claim at each login; can be repeated.
     #[arg(long, value_name = "NAME=FIELD", value_parser = attribute)]
     attribute: Vec<(String, String)>,
-    /// Refuse a login whose name or attribute contains /, which would add a topic level in a rule.
+    /// Refuse a login whose name or attribute contains /.
     #[arg(long)]
     strict_attributes: bool,
     /// Authenticate devices of a registry instead of users.
@@ -126,10 +156,10 @@ pub struct SetFlags {
     /// Create an unknown user or device at its first connection.
     #[arg(long)]
     create: bool,
-    /// Maximum number of users or devices to create (default: 100000).
-    #[arg(long, value_name = "N", requires = "create", value_parser = clap::value_parser!(i64).range(1..))]
+    /// Maximum number of users or devices to create (default: 100000); needs --create, unless the issuer has it.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(1..))]
     create_limit: Option<i64>,
-    /// Role of the users that the issuer creates; can be repeated.
+    /// Role of the users that the issuer creates or has created, unless they were given others; can be repeated.
     #[arg(long, value_name = "ROLE")]
     role: Vec<String>,
     /// Description.
@@ -137,6 +167,9 @@ pub struct SetFlags {
     description: Option<String>,
     #[command(flatten)]
     service: ServiceFlags,
+    /// Remove what these options have set, or restore their defaults; separated by commas.
+    #[arg(long, value_name = "OPTION,…", value_delimiter = ',', value_parser = CLEARABLE)]
+    clear: Vec<String>,
 }
 
 pub(super) async fn run(session: &Session<'_>, command: &IssuerCommand) -> Result<(), Error> {
@@ -180,26 +213,18 @@ pub(super) async fn run(session: &Session<'_>, command: &IssuerCommand) -> Resul
 }
 
 async fn set(session: &Session<'_>, flags: &SetFlags) -> Result<(), Error> {
-    let default_limit = if flags.create {
-        DEFAULT_CREATE_LIMIT
-    } else {
-        0
-    };
-    let spec = IssuerSpec {
-        description: flags.description.clone().unwrap_or_default(),
-        trust: Some(trust(flags)?),
-        login_field: flags.login_field.clone().unwrap_or_default(),
-        attribute_fields: flags.attribute.iter().cloned().collect(),
-        devices: flags.devices,
-        create_limit: flags.create_limit.unwrap_or(default_limit),
-        roles: flags.role.clone(),
-        strict_attributes: flags.strict_attributes,
-    };
     let space = flags.which.space.resolve(session).await?;
+    let issuers = session.api().issuers(&space.id).await?;
+    let present = issuers.into_iter().find(|one| one.name == flags.which.name);
+    let mut spec = present.and_then(|one| one.spec).unwrap_or_default();
+    let mut changes = Changes::new(&flags.clear);
+    flags.change_trust(&mut spec, &mut changes)?;
+    flags.change_logins(&mut spec, &mut changes)?;
     let request = SetIssuerRequest {
         space_id: space.id.clone(),
         name: flags.which.name.clone(),
         spec: Some(spec),
+        update_mask: Some(changes.into_mask()?),
     };
     let issuer: Issuer = session.api().change(ACCESS, "SetIssuer", &request).await?;
     let stored = issuer.spec.as_ref();
@@ -230,12 +255,13 @@ async fn set(session: &Session<'_>, flags: &SetFlags) -> Result<(), Error> {
             "warning: --jwks-url looks like a discovery document; use the URL in its field jwks_uri",
         );
     }
-    let may_grant_rules = flags.acl_claim.is_some()
+    let may_grant_rules = matches!(trust, Some(Trust::Jwt(jwt)) if !jwt.acl_claim.is_empty())
         || matches!(trust, Some(Trust::Http(http)) if http.reply() == Reply::Emqx);
-    if !flags.create && matches!(trust, Some(Trust::Http(_) | Trust::Mqtt(_))) {
+    let creating = stored.filter(|spec| spec.create_limit > 0);
+    if creating.is_none() && matches!(trust, Some(Trust::Http(_) | Trust::Mqtt(_))) {
         note("note: without --create it admits only users that exist and have no password");
     }
-    if flags.create && !flags.devices && flags.role.is_empty() && !may_grant_rules {
+    if creating.is_some_and(|spec| !spec.devices && spec.roles.is_empty()) && !may_grant_rules {
         note(
             "warning: the users that it creates can connect but have no permissions; give them a role with --role",
         );
@@ -341,40 +367,145 @@ fn warn_of_stale_crl(space: &Space, issuer: &Issuer) {
     }
 }
 
-fn trust(flags: &SetFlags) -> Result<Trust, Error> {
-    if let Some(service) = flags.service.trust()? {
-        return Ok(service);
+impl SetFlags {
+    /// Another kind of trust keeps none of the previous one's settings, nor its names of fields.
+    fn change_trust(&self, spec: &mut IssuerSpec, changes: &mut Changes) -> Result<(), Error> {
+        if let Some(kind) = self.kind()
+            && spec.trust.as_ref().map(discriminant) != Some(discriminant(&kind))
+        {
+            spec.trust = Some(kind);
+            spec.login_field.clear();
+            spec.attribute_fields.clear();
+        }
+        let trust = spec.trust.as_mut().ok_or_else(|| {
+            Error::Usage("a new issuer needs --ca-cert, --jwt-key, --jwt-secret-file, --jwks-url, --http or --mqtt".into())
+        })?;
+        match trust {
+            Trust::Ca(ca) => self.change_ca(ca, changes)?,
+            _ => refuse_given(&[("ignore-dates", self.ignore_dates)], "--ca-cert")?,
+        }
+        let only_jwt = [
+            ("jwks-ca", self.jwks_ca.is_some()),
+            ("iss", self.iss.is_some()),
+            ("aud", self.aud.is_some()),
+            ("aud-claim", self.aud_claim.is_some()),
+            ("acl-claim", self.acl_claim.is_some()),
+        ];
+        match trust {
+            Trust::Jwt(jwt) => self.change_jwt(jwt, changes)?,
+            _ => refuse_given(&only_jwt, "--jwt-key, --jwt-secret-file or --jwks-url")?,
+        }
+        self.service.change(trust, changes)
     }
-    if !flags.ca_cert.is_empty() {
-        let files = flags.ca_cert.iter().map(|path| certificates(path));
-        return Ok(Trust::Ca(CertificateTrust {
-            certificates: files.collect::<Result<String, _>>()?,
-            ignore_dates: flags.ignore_dates,
-        }));
+
+    /// Empty settings of the kind of trust that an option selects.
+    fn kind(&self) -> Option<Trust> {
+        let has_keys = !self.jwt_key.is_empty() || !self.jwt_secret_file.is_empty();
+        if has_keys || self.jwks_url.is_some() {
+            Some(Trust::Jwt(JwtTrust::default()))
+        } else if self.ca_cert.is_empty() {
+            self.service.kind()
+        } else {
+            Some(Trust::Ca(CertificateTrust::default()))
+        }
     }
-    let public = flags.jwt_key.iter().map(|path| public_key(path));
-    let materials = public.chain(flags.jwt_secret_file.iter().map(|path| secret(path)));
-    let key = |material| JwtKey {
-        id: String::new(),
-        material: Some(material),
-    };
-    let jwks_ca = flags.jwks_ca.as_deref().map(certificates).transpose()?;
-    Ok(Trust::Jwt(JwtTrust {
-        keys: materials
-            .map(|material| material.map(key))
-            .collect::<Result<_, _>>()?,
-        jwks_url: flags
-            .jwks_url
-            .as_ref()
-            .map_or("", Secret::reveal)
-            .to_owned(),
-        jwks_ca: jwks_ca.unwrap_or_default(),
-        issuer: flags.iss.clone().unwrap_or_default(),
-        audience: flags.aud.clone().unwrap_or_default(),
-        jwks_restricted: false,
-        audience_claim: flags.aud_claim.clone().unwrap_or_default(),
-        acl_claim: flags.acl_claim.clone().unwrap_or_default(),
-    }))
+
+    fn change_ca(&self, ca: &mut CertificateTrust, changes: &mut Changes) -> Result<(), Error> {
+        let files = self.ca_cert.iter().map(|path| certificates(path));
+        let all = changes::list(&files.collect::<Result<Vec<_>, _>>()?);
+        changes.set(("ca-cert", "ca.certificates"), &mut ca.certificates, all)?;
+        let ignores = changes::switch(self.ignore_dates);
+        changes.set(
+            ("ignore-dates", "ca.ignore_dates"),
+            &mut ca.ignore_dates,
+            ignores,
+        )
+    }
+
+    fn change_jwt(&self, jwt: &mut JwtTrust, changes: &mut Changes) -> Result<(), Error> {
+        let public = self.jwt_key.iter().map(|path| public_key(path));
+        let mut keys = Vec::new();
+        for material in public.chain(self.jwt_secret_file.iter().map(|path| secret(path))) {
+            keys.push(JwtKey {
+                id: String::new(),
+                material: Some(material?),
+            });
+        }
+        changes.set(("jwt-key", "jwt.keys"), &mut jwt.keys, changes::list(&keys))?;
+        let url = self.jwks_url.as_ref().map(|url| url.reveal().to_owned());
+        let ca = self.jwks_ca.as_deref().map(certificates).transpose()?;
+        for (option, path, field, given) in [
+            ("jwks-url", "jwt.jwks_url", &mut jwt.jwks_url, url),
+            ("jwks-ca", "jwt.jwks_ca", &mut jwt.jwks_ca, ca),
+            ("iss", "jwt.issuer", &mut jwt.issuer, self.iss.clone()),
+            ("aud", "jwt.audience", &mut jwt.audience, self.aud.clone()),
+            (
+                "aud-claim",
+                "jwt.audience_claim",
+                &mut jwt.audience_claim,
+                self.aud_claim.clone(),
+            ),
+            (
+                "acl-claim",
+                "jwt.acl_claim",
+                &mut jwt.acl_claim,
+                self.acl_claim.clone(),
+            ),
+        ] {
+            // A shell variable that is not set must not remove a check.
+            if given.as_deref() == Some("") && !field.is_empty() {
+                return Err(Error::Usage(format!(
+                    "--{option} is empty; to remove the setting, use --clear {option}"
+                )));
+            }
+            changes.set((option, path), field, given)?;
+        }
+        Ok(())
+    }
+
+    fn change_logins(&self, spec: &mut IssuerSpec, changes: &mut Changes) -> Result<(), Error> {
+        let present_limit = Some(spec.create_limit).filter(|limit| *limit > 0);
+        let is_unused = self.create_limit.is_some() && !self.create && present_limit.is_none();
+        refuse_given(&[("create-limit", is_unused)], "--create")?;
+        let limit = self
+            .create
+            .then(|| present_limit.unwrap_or(DEFAULT_CREATE_LIMIT));
+        changes.set(
+            ("create", "create_limit"),
+            &mut spec.create_limit,
+            self.create_limit.or(limit),
+        )?;
+        changes.set(
+            ("description", "description"),
+            &mut spec.description,
+            self.description.clone(),
+        )?;
+        changes.set(
+            ("login-field", "login_field"),
+            &mut spec.login_field,
+            self.login_field.clone(),
+        )?;
+        changes.set(
+            ("attribute", "attribute_fields"),
+            &mut spec.attribute_fields,
+            changes::list(&self.attribute),
+        )?;
+        changes.set(
+            ("strict-attributes", "strict_attributes"),
+            &mut spec.strict_attributes,
+            changes::switch(self.strict_attributes),
+        )?;
+        changes.set(
+            ("devices", "devices"),
+            &mut spec.devices,
+            changes::switch(self.devices),
+        )?;
+        changes.set(
+            ("role", "roles"),
+            &mut spec.roles,
+            changes::list(&self.role),
+        )
+    }
 }
 
 fn public_key(path: &Path) -> Result<Material, iot::Error> {

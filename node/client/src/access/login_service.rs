@@ -13,7 +13,11 @@ use mainstay_proto::mainstay::v1::{
     test_issuer_response::Decision,
 };
 
-use super::{Error, show};
+use super::{
+    Error,
+    changes::{self, Changes},
+    show,
+};
 use crate::{
     api::{ACCESS, Secret},
     duration,
@@ -33,13 +37,21 @@ const OTHER_KINDS: [&str; 10] = [
     "acl_claim",
 ];
 
+/// The fields that an HTTP service and an old broker share: `url`, `tls`, `timeout` and `allow_slash_in_names`.
+type ServerFields<'a> = (
+    &'a mut String,
+    &'a mut Option<TargetTls>,
+    &'a mut Option<prost_types::Duration>,
+    &'a mut Option<bool>,
+);
+
 #[derive(Debug, clap::Args)]
 pub(super) struct ServiceFlags {
     /// Check passwords with the service at http://… or https://….
-    #[arg(long, value_name = "URL", group = "trust", conflicts_with_all = OTHER_KINDS)]
+    #[arg(long, value_name = "URL", conflicts_with_all = OTHER_KINDS)]
     http: Option<Secret>,
     /// Check a user's first login against mqtt://HOST:PORT or mqtts://HOST:PORT, then store the hash of its password.
-    #[arg(long, value_name = "URL", group = "trust", conflicts_with = "http", conflicts_with_all = OTHER_KINDS)]
+    #[arg(long, value_name = "URL", conflicts_with = "http", conflicts_with_all = OTHER_KINDS)]
     mqtt: Option<Secret>,
     /// How the service accepts a login (default: emqx).
     #[arg(long, value_name = "FORMAT", value_enum)]
@@ -54,7 +66,7 @@ pub(super) struct ServiceFlags {
     /// Send the fields in the query of a GET.
     #[arg(long, conflicts_with = "http_form")]
     http_get: bool,
-    /// Request header; can be repeated.
+    /// Request header; can be repeated. Other headers stay, unless --clear header is given.
     #[arg(long, value_name = "NAME=VALUE", allow_hyphen_values = true)]
     header: Vec<Secret>,
     /// Token for bearer authentication at the service.
@@ -77,7 +89,7 @@ pub(super) struct ServiceFlags {
     /// Private key of the client certificate, PEM or DER; it is stored in the cluster.
     #[arg(long, value_name = "FILE")]
     target_key_file: Option<PathBuf>,
-    /// Admit names with /, which adds a topic level in a rule (default: false, or what the issuer has).
+    /// Admit names with / (default: false, or what the issuer has).
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     allow_slash_in_names: Option<bool>,
     /// Time limit of a check, up to 8s (default: 5s).
@@ -133,10 +145,27 @@ enum ReplyFormat {
 }
 
 impl ServiceFlags {
-    /// `None` without `--http` and `--mqtt`.
-    pub(super) fn trust(&self) -> Result<Option<Trust>, Error> {
-        if let Some(url) = &self.http {
-            return Ok(Some(Trust::Http(self.http_trust(url)?)));
+    /// Empty settings of the kind of trust that `--http` or `--mqtt` selects.
+    pub(super) fn kind(&self) -> Option<Trust> {
+        match (&self.http, &self.mqtt) {
+            (Some(_), _) => Some(Trust::Http(HttpTrust::default())),
+            (_, Some(_)) => Some(Trust::Mqtt(MqttTrust::default())),
+            (None, None) => None,
+        }
+    }
+
+    /// Refuses the options that do not apply to this kind of trust.
+    pub(super) fn change(&self, trust: &mut Trust, changes: &mut Changes) -> Result<(), Error> {
+        if let Trust::Http(http) = trust {
+            self.change_request(http, changes)?;
+            self.change_credentials(http, changes)?;
+            let fields = (
+                &mut http.url,
+                &mut http.tls,
+                &mut http.timeout,
+                &mut http.allow_slash_in_names,
+            );
+            return self.change_server("http", fields, changes);
         }
         let only_http = [
             ("http-reply", self.http_reply.is_some()),
@@ -154,7 +183,7 @@ impl ServiceFlags {
             ("cache-on-error", self.cache_on_error.is_some()),
         ];
         refuse_given(&only_http, "--http")?;
-        let Some(url) = &self.mqtt else {
+        let Trust::Mqtt(mqtt) = trust else {
             let for_both = [
                 ("target-ca-file", self.target_ca_file.is_some()),
                 ("target-cert-file", self.target_cert_file.is_some()),
@@ -162,66 +191,146 @@ impl ServiceFlags {
                 ("timeout", self.timeout.is_some()),
                 ("allow-slash-in-names", self.allow_slash_in_names.is_some()),
             ];
-            return refuse_given(&for_both, "--http or --mqtt").map(|()| None);
+            return refuse_given(&for_both, "--http or --mqtt");
         };
-        Ok(Some(Trust::Mqtt(MqttTrust {
-            url: url.reveal().to_owned(),
-            tls: Some(self.tls()?),
-            timeout: self.timeout,
-            restricted: false,
-            allow_slash_in_names: self.allow_slash_in_names,
-        })))
+        let fields = (
+            &mut mqtt.url,
+            &mut mqtt.tls,
+            &mut mqtt.timeout,
+            &mut mqtt.allow_slash_in_names,
+        );
+        self.change_server("mqtt", fields, changes)
     }
 
-    fn http_trust(&self, url: &Secret) -> Result<HttpTrust, Error> {
-        let request = match (self.http_form, self.http_get) {
-            (true, _) => Request::PostForm,
-            (_, true) => Request::Get,
-            _ => Request::Unspecified,
-        };
-        let reply = match self.http_reply {
-            None | Some(ReplyFormat::Emqx) => Reply::Emqx,
-            Some(ReplyFormat::Status) => Reply::Status,
-            Some(ReplyFormat::Json) => Reply::Json,
-            Some(ReplyFormat::Text) => Reply::Text,
-        };
-        let token_file = ("bearer-token-file", self.bearer_token_file.as_deref());
-        Ok(HttpTrust {
-            url: url.reveal().to_owned(),
-            headers: secrets::headers(&self.header)?,
-            username: self.username.clone().unwrap_or_default(),
-            password: self.password.read()?.unwrap_or_default(),
-            bearer_token: secret(("bearer-token", self.bearer_token.as_ref()), token_file)?
-                .unwrap_or_default(),
-            tls: Some(self.tls()?),
-            request: request.into(),
-            fields: self.http_field.iter().cloned().collect(),
-            reply: reply.into(),
-            timeout: self.timeout,
-            cache: self.cache,
-            cache_on_error: self.cache_on_error,
-            restricted: false,
-            allow_slash_in_names: self.allow_slash_in_names,
-        })
+    fn change_request(&self, http: &mut HttpTrust, changes: &mut Changes) -> Result<(), Error> {
+        for (option, request, is_given) in [
+            ("http-form", Request::PostForm, self.http_form),
+            ("http-get", Request::Get, self.http_get),
+        ] {
+            let was_used = http.request() == request;
+            let mut is_used = was_used;
+            changes.set(
+                (option, "http.request"),
+                &mut is_used,
+                changes::switch(is_given),
+            )?;
+            if is_used != was_used {
+                http.set_request(if is_used { request } else { Request::PostJson });
+            }
+        }
+        let reply = self.http_reply.map(|format| match format {
+            ReplyFormat::Emqx => Reply::Emqx,
+            ReplyFormat::Status => Reply::Status,
+            ReplyFormat::Json => Reply::Json,
+            ReplyFormat::Text => Reply::Text,
+        });
+        changes.set(
+            ("http-reply", "http.reply"),
+            &mut http.reply,
+            reply.map(i32::from),
+        )?;
+        changes.set(
+            ("http-field", "http.fields"),
+            &mut http.fields,
+            changes::list(&self.http_field),
+        )?;
+        changes.set(
+            ("cache", "http.cache"),
+            &mut http.cache,
+            self.cache.map(Some),
+        )?;
+        changes.set(
+            ("cache-on-error", "http.cache_on_error"),
+            &mut http.cache_on_error,
+            self.cache_on_error.map(Some),
+        )
     }
 
-    fn tls(&self) -> Result<TargetTls, iot::Error> {
+    fn change_credentials(&self, http: &mut HttpTrust, changes: &mut Changes) -> Result<(), Error> {
+        changes.set(("header", "http.headers"), &mut http.headers, None)?;
+        // Values cannot be read back, so each header has a path of its own.
+        for (name, value) in secrets::headers(&self.header)? {
+            changes.add_path(&format!("http.headers.{name}"));
+            http.headers
+                .retain(|own, _| !own.eq_ignore_ascii_case(&name));
+            http.headers.insert(name, value);
+        }
+        let token = secret(
+            ("bearer-token", self.bearer_token.as_ref()),
+            ("bearer-token-file", self.bearer_token_file.as_deref()),
+        )?;
+        changes.set(
+            ("bearer-token", "http.bearer_token"),
+            &mut http.bearer_token,
+            token,
+        )?;
+        changes.set(
+            ("username", "http.username"),
+            &mut http.username,
+            self.username.clone(),
+        )?;
+        changes.set(
+            ("password", "http.password"),
+            &mut http.password,
+            self.password.read()?,
+        )
+    }
+
+    /// `kind` is `http` or `mqtt`.
+    fn change_server(
+        &self,
+        kind: &str,
+        (url, tls, timeout, allows_slash): ServerFields<'_>,
+        changes: &mut Changes,
+    ) -> Result<(), Error> {
         type Read = fn(&Path) -> Result<String, iot::Error>;
-        let read = |file: &Option<PathBuf>, read: Read| match file {
-            Some(file) => in_place_of_file(file)
-                .map_or_else(|| read(file), |reference| Ok(reference.to_owned())),
-            None => Ok(String::new()),
+        let read = |file: &Option<PathBuf>, read: Read| {
+            let text = |file| {
+                in_place_of_file(file)
+                    .map_or_else(|| read(file), |reference| Ok(reference.to_owned()))
+            };
+            file.as_deref().map(text).transpose()
         };
+        let path = |field: &str| format!("{kind}.{field}");
+        let given = self.http.as_ref().or(self.mqtt.as_ref());
+        changes.set(
+            (kind, &path("url")),
+            url,
+            given.map(|url| url.reveal().to_owned()),
+        )?;
+        changes.set(
+            ("timeout", &path("timeout")),
+            timeout,
+            self.timeout.map(Some),
+        )?;
+        changes.set(
+            ("allow-slash-in-names", &path("allow_slash_in_names")),
+            allows_slash,
+            self.allow_slash_in_names.map(Some),
+        )?;
+        let tls = tls.get_or_insert_default();
         let ca = self
             .target_ca_file
             .as_deref()
             .map(certificates)
             .transpose()?;
-        Ok(TargetTls {
-            ca_certificate: ca.unwrap_or_default(),
-            client_certificate: read(&self.target_cert_file, certificates)?,
-            client_key: read(&self.target_key_file, private_key)?,
-        })
+        let certificate = read(&self.target_cert_file, certificates)?;
+        let key = read(&self.target_key_file, private_key)?;
+        changes.set(
+            ("target-ca-file", &path("tls.ca_certificate")),
+            &mut tls.ca_certificate,
+            ca,
+        )?;
+        changes.set(
+            ("target-cert-file", &path("tls.client_certificate")),
+            &mut tls.client_certificate,
+            certificate,
+        )?;
+        changes.set(
+            ("target-key-file", &path("tls.client_key")),
+            &mut tls.client_key,
+            key,
+        )
     }
 }
 
@@ -302,7 +411,7 @@ fn secret(
     }
 }
 
-fn refuse_given(flags: &[(&str, bool)], needed: &str) -> Result<(), Error> {
+pub(super) fn refuse_given(flags: &[(&str, bool)], needed: &str) -> Result<(), Error> {
     let given = flags.iter().find(|(_, is_given)| *is_given);
     given.map_or(Ok(()), |(flag, _)| {
         Err(Error::Usage(format!("--{flag} needs {needed}")))

@@ -3,6 +3,7 @@
 //! Called by `cli`. Results go to standard output; notes and warnings go to standard error, so that scripts can capture a
 //! generated password.
 
+mod changes;
 mod check;
 mod error;
 mod issuer;

@@ -8,7 +8,11 @@ use mainstay_proto::mainstay::v1::{
 };
 use tonic::Code;
 
-use super::{Error, show};
+use super::{
+    Error,
+    changes::{self, Changes},
+    show,
+};
 use crate::{
     api::ACCESS,
     iot::{Session, Space, SpaceFlags},
@@ -17,31 +21,38 @@ use crate::{
 
 #[derive(Debug, clap::Subcommand)]
 pub enum RouteCommand {
-    /// Create or replace a route to the space of --broker or --registry; needs an admin of all folders.
+    /// Create or change a route to the space of --broker or --registry; needs an admin of all folders.
     ///
-    /// A connection uses the route of its TLS server name, else that of its listener, else the default route.
+    /// A connection uses the route of its TLS server name, else that of its listener, else the default route. A route keeps the
+    /// options that are not given, unless it moves to another space.
     #[command(after_help = "Examples:
   mainstay route set --default --broker home
   mainstay route set --listener mqtt --broker home --allow-anonymous
   mainstay route set --server-name plant.example.org --registry sensors")]
-    Set {
-        #[command(flatten)]
-        key: RouteKey,
-        #[command(flatten)]
-        space: SpaceFlags,
-        /// Connect clients without credentials as the anonymous user; see `user add --anonymous`.
-        #[arg(long)]
-        allow_anonymous: bool,
-        /// Also connect clients with an unknown user name as the anonymous user, like Mosquitto without a password file.
-        ///
-        /// A known user still needs its password.
-        #[arg(long)]
-        allow_any_login: bool,
-    },
+    Set(SetFlags),
     /// List routes.
     List,
     /// Delete a route; needs an admin of all folders.
     Delete(RouteKey),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct SetFlags {
+    #[command(flatten)]
+    key: RouteKey,
+    #[command(flatten)]
+    space: SpaceFlags,
+    /// Connect clients without credentials as the anonymous user; see `user add --anonymous`.
+    #[arg(long)]
+    allow_anonymous: bool,
+    /// Also connect clients with an unknown user name as the anonymous user, like Mosquitto without a password file.
+    ///
+    /// A known user still needs its password.
+    #[arg(long)]
+    allow_any_login: bool,
+    /// Turn off these options; separated by commas. allow-anonymous turns off both.
+    #[arg(long, value_name = "OPTION,…", value_delimiter = ',', value_parser = ["allow-anonymous", "allow-any-login"])]
+    clear: Vec<String>,
 }
 
 // An empty value would mean the default route.
@@ -61,26 +72,7 @@ pub struct RouteKey {
 
 pub(super) async fn run(session: &Session<'_>, command: &RouteCommand) -> Result<(), Error> {
     match command {
-        RouteCommand::Set {
-            key,
-            space,
-            allow_anonymous,
-            allow_any_login,
-        } => {
-            let space = match space.named(session).await? {
-                Some(named) => named,
-                None => implied_target(session, key).await?,
-            };
-            session.check_single_broker().await?;
-            let request = SetRouteRequest {
-                server_name: key.server_name.clone().unwrap_or_default(),
-                listener: key.listener.clone().unwrap_or_default(),
-                space_id: space.id.clone(),
-                allow_anonymous: *allow_anonymous,
-                allow_any_login: *allow_any_login,
-            };
-            set(session, &space, &request).await
-        }
+        RouteCommand::Set(flags) => set(session, flags).await,
         RouteCommand::List => list(session).await,
         RouteCommand::Delete(key) => {
             let request = DeleteRouteRequest {
@@ -104,12 +96,7 @@ pub(super) async fn run(session: &Session<'_>, command: &RouteCommand) -> Result
 }
 
 /// The present target, or the only broker. The default route's target could move a listener to another tenant unasked.
-async fn implied_target(session: &Session<'_>, key: &RouteKey) -> Result<Space, Error> {
-    let routes = session.api().routes().await?;
-    let present = routes.iter().find(|route| {
-        route.listener == key.listener.as_deref().unwrap_or_default()
-            && route.server_name == key.server_name.as_deref().unwrap_or_default()
-    });
+async fn implied_target(session: &Session<'_>, present: Option<&Route>) -> Result<Space, Error> {
     let space = match present {
         Some(route) => Some(Box::pin(Space::with_id(session, &route.space_id)).await?),
         None => Space::only_broker(session).await?,
@@ -119,11 +106,57 @@ async fn implied_target(session: &Session<'_>, key: &RouteKey) -> Result<Space, 
     })
 }
 
-async fn set(session: &Session<'_>, space: &Space, request: &SetRouteRequest) -> Result<(), Error> {
+impl SetFlags {
+    /// `present` is the route, if it leads to `space` already.
+    fn request(&self, space: &Space, present: Option<&Route>) -> Result<SetRouteRequest, Error> {
+        let mut request = SetRouteRequest {
+            server_name: self.key.server_name.clone().unwrap_or_default(),
+            listener: self.key.listener.clone().unwrap_or_default(),
+            space_id: space.id.clone(),
+            allow_anonymous: present.is_some_and(|route| route.allow_anonymous),
+            allow_any_login: present.is_some_and(|route| route.allow_any_login),
+            update_mask: None,
+        };
+        let mut changes = Changes::new(&self.clear);
+        changes.add_path("space_id");
+        changes.set(
+            ("allow-anonymous", "allow_anonymous"),
+            &mut request.allow_anonymous,
+            changes::switch(self.allow_anonymous || self.allow_any_login),
+        )?;
+        request.allow_any_login &= request.allow_anonymous;
+        changes.set(
+            ("allow-any-login", "allow_any_login"),
+            &mut request.allow_any_login,
+            changes::switch(self.allow_any_login),
+        )?;
+        request.update_mask = Some(changes.into_mask()?);
+        Ok(request)
+    }
+}
+
+async fn set(session: &Session<'_>, flags: &SetFlags) -> Result<(), Error> {
+    let (key, named) = (&flags.key, flags.space.named(session).await?);
     let before = session.api().routes().await?;
-    let route: Route = session.api().change(ACCESS, "SetRoute", request).await?;
+    let present = before.iter().find(|route| {
+        route.listener == key.listener.as_deref().unwrap_or_default()
+            && route.server_name
+                == key
+                    .server_name
+                    .as_deref()
+                    .unwrap_or_default()
+                    .trim_end_matches('.')
+                    .to_ascii_lowercase()
+    });
+    let space = match named {
+        Some(named) => named,
+        None => implied_target(session, present).await?,
+    };
+    session.check_single_broker().await?;
+    let request = flags.request(&space, present.filter(|route| route.space_id == space.id))?;
+    let route: Route = session.api().change(ACCESS, "SetRoute", &request).await?;
     // A node of 0.3 ignores the field.
-    if request.allow_any_login && !route.allow_any_login {
+    if flags.allow_any_login && !route.allow_any_login {
         let problem = "the route is set without --allow-any-login, which this node does not support; upgrade all nodes";
         return Err(Error::Usage(problem.into()));
     }

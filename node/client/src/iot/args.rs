@@ -203,7 +203,7 @@ impl Labels {
 pub struct NewLabelSet {
     #[command(flatten)]
     labels: Labels,
-    /// Remove all labels.
+    /// Remove all labels except those that begin with mainstay-, which --labels also keeps; see remove-labels.
     #[arg(long, conflicts_with = "labels")]
     clear_labels: bool,
 }
@@ -211,7 +211,7 @@ pub struct NewLabelSet {
 impl NewLabelSet {
     pub(super) fn change(&self) -> Option<MapChange> {
         let none = self.clear_labels.then(BTreeMap::new);
-        self.labels.given().or(none).map(MapChange::Replace)
+        self.labels.given().or(none).map(MapChange::ReplaceLabels)
     }
 }
 

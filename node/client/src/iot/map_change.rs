@@ -2,10 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use mainstay_core::limits::labels::SETTING_PREFIX;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum MapChange {
     /// These and no others.
     Replace(BTreeMap<String, String>),
+    /// These labels, and the present ones that are settings.
+    ReplaceLabels(BTreeMap<String, String>),
     /// Those of the same name are replaced.
     Add(BTreeMap<String, String>),
     /// Those of these names.
@@ -21,6 +25,10 @@ impl MapChange {
     pub(super) fn apply(&self, mut present: BTreeMap<String, String>) -> BTreeMap<String, String> {
         match self {
             Self::Replace(all) => return all.clone(),
+            Self::ReplaceLabels(all) => {
+                present.retain(|name, _| name.starts_with(SETTING_PREFIX));
+                present.extend(all.clone());
+            }
             Self::Add(more) => present.extend(more.clone()),
             Self::Remove(names) => present.retain(|name, _| !names.contains(name)),
         }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+/// Labels with this prefix are settings, so an update removes one only if it names it.
+pub const SETTING_PREFIX: &str = "mainstay-";
 /// The label of a registry or broker that says what happens to messages for a full queue.
 pub const FULL_QUEUE_LABEL: &str = "mainstay-full-queue";
 /// The value of [`FULL_QUEUE_LABEL`] that holds publishers; with any other, the oldest messages are dropped.

@@ -27,6 +27,7 @@ use crate::{
         authenticated_request::AuthenticatedRequest,
         change_method::part_of,
         changed_fields,
+        field_mask::Paths,
         repeated_request::{self, Comparison, first_difference, is_superseded},
         to_proto,
     },
@@ -208,9 +209,7 @@ pub(super) async fn set(
 ) -> Result<Operation, Status> {
     let (id, name) = (request.space_id.as_str(), request.name.as_str());
     caller.set_name(name);
-    let no_spec = IssuerSpec::default();
-    let spec = request.spec.as_ref().unwrap_or(&no_spec);
-    let settings = |space: SpaceId, stored: Option<&Issuer>| {
+    let settings = |space: SpaceId, spec: &IssuerSpec, stored: Option<&Issuer>| {
         let is_admin = caller.identity.check_admin().is_ok();
         let policy = |is_trusted: bool| context.options().targets.policy(is_trusted);
         let spec = login_service::with_defaults(spec, stored);
@@ -218,13 +217,15 @@ pub(super) async fn set(
         issuer_settings(space, &spec, stored, is_admin, &policy)
             .map_err(|error| within("spec", &error))
     };
-    let options =
-        |state: &Replica| issuer_options(state, spec).map_err(|error| within("spec", &error));
+    let options = |state: &Replica, spec: &IssuerSpec| {
+        issuer_options(state, spec).map_err(|error| within("spec", &error))
+    };
     let compare = |state: &Replica, kept: &StoredOperation| {
         let made: proto::Issuer = repeated_request::response(kept)?;
         let (space, _) = lookup::space(caller, state, Action::Change, id)?;
         let stored = lookup::issuer_named(state, space, name).map(|one| &**one);
-        let wanted = settings(space, stored)?;
+        let spec = merged(request, made.spec.clone())?;
+        let wanted = settings(space, &spec, stored)?;
         // An operation has no secrets, so they are compared with the stored ones.
         let stored = stored.filter(|_| !is_superseded(state, kept, &kept.description));
         let has_same_trust = stored.is_none_or(|stored| stored.settings.trust == wanted.trust);
@@ -232,7 +233,7 @@ pub(super) async fn set(
             ("name", made.name == name),
             (
                 "spec",
-                has_same_trust && made.spec == Some(spec_message(&wanted, &options(state)?)),
+                has_same_trust && made.spec == Some(spec_message(&wanted, &options(state, &spec)?)),
             ),
         ]))
     };
@@ -240,8 +241,9 @@ pub(super) async fn set(
     let plan = |state: &Replica| {
         let (space, folder) = lookup::space(caller, state, Action::Change, id)?;
         let stored = lookup::issuer_named(state, space, name).map(|one| &**one);
-        let (settings, options) = (settings(space, stored)?, options(state)?);
         let before = stored.map(|stored| spec_message(&stored.settings, &stored.options));
+        let spec = merged(request, before.clone())?;
+        let (settings, options) = (settings(space, &spec, stored)?, options(state, &spec)?);
         let mut fields = changed_fields::between(
             &before.unwrap_or_default(),
             &spec_message(&settings, &options),
@@ -309,6 +311,34 @@ pub(super) async fn delete(
     context.write(caller, Some(id), compare, plan).await
 }
 
+/// The complete settings after the request. `stored` has masks in place of secrets, which [`issuer_settings`] restores only
+/// for the same server.
+fn merged(request: &SetIssuerRequest, stored: Option<IssuerSpec>) -> Result<IssuerSpec, Status> {
+    use issuer_spec::Trust::{Ca, Http, Jwt, Mqtt};
+    let spec = request.spec.clone().unwrap_or_default();
+    let mut before = stored.unwrap_or_else(|| spec.clone());
+    let paths = Paths::of(request.update_mask.as_ref(), &spec, &before)?;
+    // Some settings belong to others, and are reset when those change.
+    let after = paths.merge(&spec, &before)?.trust;
+    let http = |trust| ServiceSettings::Http(Box::new(trust));
+    let mqtt = |trust| ServiceSettings::Mqtt(Box::new(trust));
+    before.trust = match (before.trust.take(), after) {
+        (Some(Jwt(mut old)), Some(Jwt(new))) => {
+            old.jwks_restricted &= old.jwks_url == new.jwks_url;
+            Some(Jwt(old))
+        }
+        (Some(Http(old)), Some(Http(new))) => Some(login_service::for_server(http(old), http(new))),
+        (Some(Mqtt(old)), Some(Mqtt(new))) => Some(login_service::for_server(mqtt(old), mqtt(new))),
+        (Some(Ca(old)), Some(Ca(_))) => Some(Ca(old)),
+        (old, _) => {
+            before.login_field.clear();
+            before.attribute_fields.clear();
+            old
+        }
+    };
+    paths.merge(&spec, &before)
+}
+
 /// As apply will store it, for the response.
 fn replaced(stored: &Issuer, settings: IssuerSettings, options: IssuerOptions) -> Issuer {
     let url = |settings: &IssuerSettings| settings.jwks().map(|jwks| jwks.url.clone());
@@ -339,9 +369,7 @@ fn message(catalog: &Catalog, space: SpaceId, issuer: &Issuer) -> proto::Issuer 
         jwks_key_ids: key_ids.collect(),
         warnings: match &issuer.settings.trust {
             Trust::Ca(trust) => ca::warnings(catalog, space, trust),
-            Trust::Jwt(_) | Trust::Service(_) => {
-                Vec::from_iter(login_service::name_warning(issuer).map(str::to_owned))
-            }
+            Trust::Jwt(_) | Trust::Service(_) => Vec::new(),
         },
     }
 }

@@ -77,7 +77,7 @@ pub(super) fn trust(
     let target = settings.target();
     if let Some(field) = secrets::masked(&target) {
         let why = format!(
-            "it contains {MASK}, and there is no stored secret for this URL and CA; give the complete value"
+            "there is no stored secret for this URL and CA in place of {MASK}; give the complete value, or clear it"
         );
         return Err(invalid(field.replacen("webhook.", "http.", 1), why));
     }
@@ -120,10 +120,7 @@ pub(super) fn message(stored: &ServiceTrust) -> issuer_spec::Trust {
     let mut settings = redacted(&ServiceSettings::decode(stored));
     *restricted(&mut settings) = !stored.is_trusted;
     allow_slash(&mut settings).get_or_insert(true);
-    match settings {
-        ServiceSettings::Http(http) => issuer_spec::Trust::Http(*http),
-        ServiceSettings::Mqtt(mqtt) => issuer_spec::Trust::Mqtt(*mqtt),
-    }
+    into_trust(settings)
 }
 
 pub(super) async fn test(
@@ -267,11 +264,30 @@ fn allows_slash(issuer: &Issuer) -> bool {
     service.is_some_and(|service| ServiceSettings::decode(service).allows_slash_in_names())
 }
 
-pub(crate) fn name_warning(issuer: &Issuer) -> Option<&'static str> {
-    (allows_slash(issuer) && !issuer.options.has_strict_attributes).then_some(
-        "it admits names with /, so ann/door reaches the topics of ann through ${username}; to refuse their next logins, set \
-         `--allow-slash-in-names=false`, or `allow_slash_in_names = false` in a file",
-    )
+/// Prepares stored settings for a request that leads to `after`. For another server, references become masks too, so that the
+/// request has to repeat them like any other secret. Whoever chooses another URL decides anew whether it is restricted.
+pub(super) fn for_server(
+    mut stored: ServiceSettings,
+    mut after: ServiceSettings,
+) -> issuer_spec::Trust {
+    let [old, new] = [&mut stored, &mut after].map(|settings| {
+        let (url, tls) = address(settings);
+        (url.clone(), tls.clone().unwrap_or_default().ca_certificate)
+    });
+    *restricted(&mut stored) &= old.0 == new.0;
+    if old != new {
+        let mut target = stored.target();
+        secrets::redact_literals(&mut target);
+        stored = stored.with_target(target);
+    }
+    into_trust(stored)
+}
+
+fn into_trust(settings: ServiceSettings) -> issuer_spec::Trust {
+    match settings {
+        ServiceSettings::Http(http) => issuer_spec::Trust::Http(*http),
+        ServiceSettings::Mqtt(mqtt) => issuer_spec::Trust::Mqtt(*mqtt),
+    }
 }
 
 fn address(settings: &mut ServiceSettings) -> (&mut String, &mut Option<TargetTls>) {

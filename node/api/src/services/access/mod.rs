@@ -29,7 +29,7 @@ use mainstay_proto::{
 use prost::Name;
 use tonic::{Request, Response, Status};
 
-pub(super) use self::login_service::{name_warning, with_defaults};
+pub(super) use self::login_service::with_defaults;
 pub use self::{
     ca::{SERIALS_PER_EDIT, additions as new_revocations},
     fields::check_no_prefix,

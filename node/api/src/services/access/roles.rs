@@ -20,6 +20,7 @@ use crate::{
         authenticated_request::AuthenticatedRequest,
         change_method::part_of,
         changed_fields,
+        field_mask::Paths,
         paging::PageRequest,
         repeated_request::{self, Comparison, first_difference},
         to_proto,
@@ -109,23 +110,25 @@ pub(super) async fn set(
     caller.set_name(&request.name);
     let compare = |_: &Replica, kept: &StoredOperation| {
         let made: Role = repeated_request::response(kept)?;
+        let wanted = merged(request, Some(&made))?;
         Ok(first_difference([
             ("name", made.name == request.name),
-            ("description", made.description == request.description),
-            ("rules", made.rules == request.rules),
+            ("description", made.description == wanted.description),
+            ("rules", made.rules == wanted.rules),
             (
                 "limits",
-                made.limits.unwrap_or_default() == request.limits.unwrap_or_default(),
+                made.limits.unwrap_or_default() == wanted.limits.unwrap_or_default(),
             ),
         ]))
     };
     let plan = |state: &Replica| {
         let (space, folder) = lookup::space(caller, state, Action::Change, id)?;
-        let (role, limits) = role(state, request)?;
-        let (catalog, after) = (state.catalog(), messages::role(space, &role, limits));
-        let stored = catalog.role(&space, &role.name);
-        let before = stored
-            .map(|stored| messages::role(space, stored, catalog.role_limits(&space, &role.name)));
+        let (catalog, name) = (state.catalog(), &request.name);
+        let before = catalog
+            .role(&space, name)
+            .map(|stored| messages::role(space, stored, catalog.role_limits(&space, name)));
+        let (role, limits) = role(state, &merged(request, before.as_ref())?)?;
+        let after = messages::role(space, &role, limits);
         caller.set_fields(&changed_fields::between(
             &before.unwrap_or_default(),
             &after,
@@ -138,6 +141,17 @@ pub(super) async fn set(
         Ok((space.id(), folder, change))
     };
     context.write(caller, Some(id), compare, plan).await
+}
+
+/// The complete role after the request.
+fn merged(request: &SetRoleRequest, stored: Option<&Role>) -> Result<SetRoleRequest, Status> {
+    let mut before = request.clone();
+    if let Some(stored) = stored {
+        before.description.clone_from(&stored.description);
+        before.rules.clone_from(&stored.rules);
+        before.limits = stored.limits;
+    }
+    Paths::of(request.update_mask.as_ref(), request, &before)?.merge(request, &before)
 }
 
 pub(super) async fn delete(

@@ -20,6 +20,7 @@ use crate::{
         api_context::{ApiContext, PlannedChange},
         authenticated_request::AuthenticatedRequest,
         change_method::part_of,
+        field_mask::Paths,
         repeated_request::{self, Comparison, first_difference},
         to_proto::{self, quoted},
     },
@@ -103,21 +104,24 @@ pub(super) async fn set(
     let id = request.space_id.as_str();
     let compare = |_: &Replica, kept: &StoredOperation| {
         let made: Route = repeated_request::response(kept)?;
+        let wanted = merged(request, Some(&made))?;
         Ok(first_difference([
             ("server_name or listener", part_of(kept) == name),
             (
                 "allow_anonymous",
-                made.allow_anonymous == (request.allow_anonymous || request.allow_any_login),
+                made.allow_anonymous == (wanted.allow_anonymous || wanted.allow_any_login),
             ),
             (
                 "allow_any_login",
-                made.allow_any_login == request.allow_any_login,
+                made.allow_any_login == wanted.allow_any_login,
             ),
         ]))
     };
     let plan = |state: &Replica| {
         let (space, folder) = lookup::space(caller, state, Action::Change, id)?;
-        let route = login_route(state, space, request)?;
+        let stored = state.catalog().route(&key);
+        let stored = stored.map(|stored| messages::route(&key, stored));
+        let route = login_route(state, space, &merged(request, stored.as_ref())?)?;
         let key = key.clone();
         let change = PlannedChange {
             part: name.clone(),
@@ -127,6 +131,34 @@ pub(super) async fn set(
         Ok((space.id(), folder, change))
     };
     context.write(caller, Some(id), compare, plan).await
+}
+
+/// The complete route after the request.
+///
+/// Both options admit clients, and Protobuf does not send `false`. A request without a mask therefore replaces the route:
+/// otherwise one that means to close it would leave it open.
+fn merged(request: &SetRouteRequest, stored: Option<&Route>) -> Result<SetRouteRequest, Status> {
+    let mask = request.update_mask.as_ref();
+    let Some(mask) = mask.filter(|mask| !mask.paths.is_empty()) else {
+        return Ok(request.clone());
+    };
+    let paths = Paths::of(Some(mask), request, request)?;
+    let mut before = request.clone();
+    match stored {
+        Some(stored) if stored.space_id == request.space_id => {
+            let closes = paths.contains("allow_anonymous") && !request.allow_anonymous;
+            before.allow_anonymous = stored.allow_anonymous;
+            before.allow_any_login = stored.allow_any_login && !closes;
+        }
+        Some(_) if !paths.contains("space_id") => {
+            return Err(Status::failed_precondition(
+                "space_id: the route leads to another registry or broker; to move it, name space_id in update_mask",
+            ));
+        }
+        // Anonymous access to one space does not carry over to another.
+        Some(_) | None => {}
+    }
+    paths.merge(request, &before)
 }
 
 pub(super) async fn delete(

@@ -12,6 +12,7 @@ use mainstay_proto::{
     mainstay::v1::{DeleteStreamConnectionRequest, SetStreamConnectionRequest},
     yandex::cloud::operation::Operation,
 };
+use mainstay_targets::secrets;
 use tonic::Status;
 
 use crate::{
@@ -20,11 +21,12 @@ use crate::{
         authenticated_request::AuthenticatedRequest,
         change_method::part_of,
         conflict,
+        field_mask::Paths,
         repeated_request::first_difference,
         to_proto,
     },
     identity::rights::Action,
-    services::integrations::{changes, messages, repeated, settings},
+    services::integrations::{changes, messages, repeated, settings, update},
 };
 
 pub(super) async fn set(
@@ -36,16 +38,21 @@ pub(super) async fn set(
     let compare = |state: &_, kept: &_| repeated::connection(state, kept, asked);
     let plan = |state: &Replica| {
         settings::check_level(state)?;
-        let (id, created_at) = match state.integrations().connection(&folder, &asked.database) {
+        let stored = state.integrations().connection(&folder, &asked.database);
+        let (id, created_at) = match stored {
             Some(stored) => (stored.id, stored.created_at),
             None => (new_id()?, context.cluster().now()),
         };
+        let mut rules = changes::rules(context, true);
+        // A limit that was allowed before `limits.spool_bytes` was lowered must not block other changes.
+        let own_limit = stored.and_then(|stored| stored.settings.backlog_bytes);
+        rules.max_backlog_bytes = rules.max_backlog_bytes.max(own_limit.unwrap_or(0));
         let connection = StreamConnection {
             id,
             folder: folder.clone(),
             database: asked.database.as_str().into(),
             created_at,
-            settings: changes::rules(context, true).connection(id, asked)?,
+            settings: rules.connection(id, &merged(asked, stored.map(|stored| &**stored))?)?,
         };
         let change = PlannedChange {
             part: asked.database.clone(),
@@ -84,6 +91,26 @@ pub(super) async fn delete(
         Ok((stored.id, folder.clone(), change))
     };
     context.write(caller, None, compare, plan).await
+}
+
+/// The complete settings after the request, with the secrets that it may keep.
+fn merged(
+    request: &SetStreamConnectionRequest,
+    stored: Option<&StreamConnection>,
+) -> Result<SetStreamConnectionRequest, Status> {
+    let before = stored.map_or_else(|| request.clone(), messages::connection_request);
+    let paths = Paths::of(request.update_mask.as_ref(), request, &before)?;
+    let after = paths.merge(request, &before)?;
+    if let Some(stored) = stored {
+        let unnamed = paths.merge(&SetStreamConnectionRequest::default(), &before)?;
+        let [old, new, kept] =
+            [before.kafka, after.kafka.clone(), unnamed.kafka].map(messages::kafka_target);
+        update::check_exposure("", (&old, &new), &kept)?;
+        if !secrets::has_references(&stored.settings.target) {
+            update::check_literals("", kept)?;
+        }
+    }
+    Ok(after)
 }
 
 fn folder(caller: &AuthenticatedRequest, id: &str) -> Result<FolderId, Status> {

@@ -50,10 +50,7 @@ pub(super) fn connection(state: &Replica, stored: &StreamConnection) -> proto::S
         folder_id: stored.folder.to_string(),
         database: stored.database.to_string(),
         created_at: Some(to_proto::time(stored.created_at)),
-        kafka: match target.kind {
-            Some(Kind::Kafka(kafka)) => Some(kafka),
-            _ => None,
-        },
+        kafka: kafka(target),
         delivery: Some(effective_delivery(state, &stored.settings)),
     }
 }
@@ -86,6 +83,24 @@ pub(super) fn as_request(stored: &Integration) -> CreateIntegrationRequest {
         target: Some(target),
         delivery: Some(delivery),
         transform: transform::program(&settings.target),
+    }
+}
+
+/// The request that creates it, with its secrets.
+pub(super) fn connection_request(stored: &StreamConnection) -> proto::SetStreamConnectionRequest {
+    proto::SetStreamConnectionRequest {
+        folder_id: stored.folder.to_string(),
+        database: stored.database.to_string(),
+        kafka: kafka(connection_target(stored)),
+        delivery: Some(delivery(&stored.settings)),
+        update_mask: None,
+    }
+}
+
+pub(super) fn kafka(target: Target) -> Option<KafkaTarget> {
+    match target.kind {
+        Some(Kind::Kafka(kafka)) => Some(kafka),
+        _ => None,
     }
 }
 

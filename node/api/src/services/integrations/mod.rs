@@ -6,7 +6,6 @@
 pub(super) mod changes;
 mod connections;
 mod dead_letters;
-mod field_mask;
 pub(super) mod lookup;
 mod messages;
 mod repeated;

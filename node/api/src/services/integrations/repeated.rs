@@ -11,7 +11,10 @@ use mainstay_targets::secrets;
 use tonic::Status;
 
 use crate::{
-    context::repeated_request::{self, Comparison, first_difference, is_superseded},
+    context::{
+        field_mask::Paths,
+        repeated_request::{self, Comparison, first_difference, is_superseded},
+    },
     services::integrations::{messages, settings},
 };
 
@@ -71,27 +74,33 @@ pub(super) fn connection<'a>(
     asked: &SetStreamConnectionRequest,
 ) -> Result<Comparison<'a>, Status> {
     let made: StreamConnection = repeated_request::response(kept)?;
-    let mut target = messages::kafka_target(asked.kafka.clone());
     let stored = state
         .integrations()
         .connection(&kept.folder, &made.database)
         .filter(|one| {
             one.id == kept.resource && !is_superseded(state, kept, "Set stream connection")
         });
-    let made_target = match stored {
-        Some(stored) => messages::connection_target(stored),
-        None => {
-            secrets::redact(&mut target);
-            messages::kafka_target(made.kafka)
-        }
+    let made_target = stored.map_or_else(
+        || messages::kafka_target(made.kafka),
+        |stored| messages::connection_target(stored),
+    );
+    let before = SetStreamConnectionRequest {
+        kafka: messages::kafka(made_target.clone()),
+        delivery: made.delivery,
+        ..asked.clone()
     };
+    let wanted = Paths::of(asked.update_mask.as_ref(), asked, &before)?.merge(asked, &before)?;
+    let mut target = messages::kafka_target(wanted.kafka);
+    if stored.is_none() {
+        secrets::redact(&mut target);
+    }
     Ok(first_difference([
         ("folder_id", asked.folder_id == made.folder_id),
         ("database", asked.database == made.database),
         ("kafka", target == made_target),
         (
             "delivery",
-            Some(effective(state, &target, asked.delivery)?) == made.delivery,
+            Some(effective(state, &target, wanted.delivery)?) == made.delivery,
         ),
     ]))
 }

@@ -12,10 +12,7 @@ use mainstay_proto::mainstay::v1::{
 use mainstay_targets::secrets;
 use tonic::Status;
 
-use crate::{
-    context::{changed_fields::reflect, to_proto::quoted},
-    services::integrations::field_mask::{self, UnknownField},
-};
+use crate::context::{changed_fields::reflect, field_mask};
 
 const FIXED_FIELDS: [&str; 2] = ["registry_id", "broker_id"];
 
@@ -82,17 +79,7 @@ impl Update {
         let (Some(old), Some(new)) = (&before.target, &after.target) else {
             return Ok(());
         };
-        let Some(change) = exposure(old, new) else {
-            return Ok(());
-        };
-        let kept = secrets::present(&self.kept_target(before)?);
-        if kept.is_empty() {
-            return Ok(());
-        }
-        Err(Status::invalid_argument(format!(
-            "target: {change}, so give each stored secret again or clear it: target.{}",
-            kept.join(", target.")
-        )))
+        check_exposure("target.", (old, new), &self.kept_target(before)?)
     }
 
     /// For a stored target without references. Release 0.3 may have stored a text that looks like one.
@@ -100,12 +87,7 @@ impl Update {
         &self,
         before: &CreateIntegrationRequest,
     ) -> Result<(), Status> {
-        match secrets::disguise_literals(&mut self.kept_target(before)?) {
-            None => Ok(()),
-            Some(field) => Err(Status::invalid_argument(format!(
-                "target.{field}: the stored value is plain text that looks like a secret reference; give it again or clear it"
-            ))),
-        }
+        check_literals("target.", self.kept_target(before)?)
     }
 
     /// The settings that the update does not name.
@@ -126,18 +108,41 @@ impl Update {
                 return Err(Status::invalid_argument(message));
             }
             let copied = field_mask::copy(&source, &mut destination, path);
-            copied.map_err(|UnknownField { mut siblings }| {
-                siblings.retain(|name| !FIXED_FIELDS.contains(&name.as_str()));
-                Status::invalid_argument(format!(
-                    "update_mask: {} is not a field that can be updated; the fields at that level are {}",
-                    quoted(path),
-                    siblings.join(", ")
-                ))
+            copied.map_err(|mut unknown| {
+                let is_fixed = |name: &String| FIXED_FIELDS.contains(&name.as_str());
+                unknown.siblings.retain(|name| !is_fixed(name));
+                unknown.status(path)
             })?;
         }
         destination
             .transcode_to()
             .map_err(|error| Status::internal(error.to_string()))
+    }
+}
+
+/// `kept` has the settings that the request does not name. `prefix` leads to the target in the request.
+pub(super) fn check_exposure(
+    prefix: &str,
+    (old, new): (&Target, &Target),
+    kept: &Target,
+) -> Result<(), Status> {
+    let kept = secrets::present(kept);
+    match exposure(old, new).filter(|_| !kept.is_empty()) {
+        None => Ok(()),
+        Some(change) => Err(Status::invalid_argument(format!(
+            "target: {change}, so give each stored secret again or clear it: {prefix}{}",
+            kept.join(&format!(", {prefix}"))
+        ))),
+    }
+}
+
+/// Refuses to keep a literal secret that would become a reference.
+pub(super) fn check_literals(prefix: &str, mut kept: Target) -> Result<(), Status> {
+    match secrets::disguise_literals(&mut kept) {
+        None => Ok(()),
+        Some(field) => Err(Status::invalid_argument(format!(
+            "{prefix}{field}: the stored value is plain text that looks like a secret reference; give it again or clear it"
+        ))),
     }
 }
 
@@ -158,7 +163,9 @@ fn exposure(old: &Target, new: &Target) -> Option<&'static str> {
             (
                 &old.tls,
                 &new.tls,
-                becomes_plain || old.tls.is_some() && new.tls.is_none(),
+                becomes_plain
+                    || old.tls.is_some() && new.tls.is_none()
+                    || !old.allow_plaintext && new.allow_plaintext,
             )
         }
         (Kind::Postgres(old), Kind::Postgres(new)) => {

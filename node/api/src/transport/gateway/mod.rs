@@ -1,12 +1,13 @@
 //! The JSON binding: every method of gRPC over plain HTTP, generic from the descriptors.
 //!
 //! It turns a request into the encoded message of its method and the answer into JSON; limits, rights and the work
-//! itself are behind [`Dispatcher`], so that both bindings have them once. Only `emqx` knows a method by name.
+//! itself are behind [`Dispatcher`], so that both bindings have them once. Only `emqx` and `implied_mask` know methods by name.
 
 mod bulk;
 mod decode;
 mod emqx;
 mod encode;
+mod implied_mask;
 mod openapi;
 mod route;
 mod schemas;
@@ -316,6 +317,7 @@ impl GatewayRequest {
             return Err(Violations::one(shown(name), rule));
         }
         decode::fill(&mut message, &object, "")?;
+        implied_mask::add(&mut message, &object);
         Ok(message)
     }
 

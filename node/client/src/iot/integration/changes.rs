@@ -37,6 +37,43 @@ impl Changes {
         self.0.push((field, None));
     }
 
+    /// Clears a field for `--clear`, unless another option sets it.
+    pub(super) fn clear_unless_given(&mut self, field: Field) -> Result<(), Error> {
+        // With --clear header, the given headers replace all others.
+        if let Some(given) = self.given(field).filter(|_| field != field::HEADERS) {
+            let (cleared, given) = (field.flag, given.flag);
+            return Err(Error::Usage(format!(
+                "--clear {cleared} cannot be used with --{given}"
+            )));
+        }
+        self.clear(field);
+        Ok(())
+    }
+
+    /// Sets and clears the fields in a request that has its Kafka target in `kafka`. Returns their paths.
+    pub(super) fn apply_to_connection(
+        &self,
+        request: &mut DynamicMessage,
+    ) -> Result<Vec<String>, Error> {
+        let mut paths = Vec::new();
+        let (set, cleared): (Vec<_>, Vec<_>) =
+            self.0.iter().partition(|(_, value)| value.is_some());
+        for (field, value) in cleared.into_iter().chain(set) {
+            let path = match field.place {
+                Place::Delivery => format!("delivery.{}", field.path),
+                Place::Integration | Place::Target(_) => format!("kafka.{}", field.path),
+            };
+            set_path(request, &path, value.clone())
+                .ok_or_else(|| api::Error::Unknown { name: path.clone() })?;
+            paths.push(path);
+        }
+        Ok(paths)
+    }
+
+    pub(super) fn remove(&mut self, field: Field) {
+        self.0.retain(|(own, _)| *own != field);
+    }
+
     /// The field as its flag named it, if it has a value.
     pub(super) fn given(&self, field: Field) -> Option<Field> {
         let mut given = self.values().map(|(given, _)| given);
@@ -81,8 +118,10 @@ impl Changes {
                 continue;
             }
             if let (Some(value), Some(target)) = (value, target.as_message_mut()) {
-                set_path(target, field.path, value.clone()).ok_or_else(|| api::Error::Unknown {
-                    name: format!("{}.{}", kind.message(), field.path),
+                set_path(target, field.path, Some(value.clone())).ok_or_else(|| {
+                    api::Error::Unknown {
+                        name: format!("{}.{}", kind.message(), field.path),
+                    }
                 })?;
             }
         }
@@ -95,10 +134,18 @@ impl Changes {
     }
 }
 
-fn set_path(message: &mut DynamicMessage, path: &str, value: Value) -> Option<()> {
+/// Clears the field if there is no value.
+fn set_path(message: &mut DynamicMessage, path: &str, value: Option<Value>) -> Option<()> {
     let Some((first, rest)) = path.split_once('.') else {
-        return message.try_set_field_by_name(path, value).ok();
+        message.clear_field_by_name(path);
+        return value.map_or(Some(()), |value| {
+            message.try_set_field_by_name(path, value).ok()
+        });
     };
+    // An empty `tls` would turn on TLS.
+    if value.is_none() && !message.has_field_by_name(first) {
+        return Some(());
+    }
     set_path(
         message.get_field_by_name_mut(first)?.as_message_mut()?,
         rest,

@@ -140,14 +140,7 @@ impl Update {
             .iter()
             .filter(|field| self.clears(field.flag))
         {
-            // With --clear header, the given headers replace all others.
-            if let Some(given) = changes.given(*field).filter(|_| *field != field::HEADERS) {
-                let (cleared, given) = (field.flag, given.flag);
-                return Err(Error::Usage(format!(
-                    "--clear {cleared} cannot be used with --{given}"
-                )));
-            }
-            changes.clear(*field);
+            changes.clear_unless_given(*field)?;
         }
         if !self.remove_header.is_empty() {
             changes.clear(field::HEADERS.by("remove-header"));

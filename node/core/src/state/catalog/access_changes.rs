@@ -41,6 +41,8 @@ pub enum AccessRecord {
     IssuerOptions(SpaceId, ResourceId, IssuerOptions),
     RouteForAnyLogin(RouteKey, SpaceId),
     Granted(ResourceId, GrantedSettings),
+    /// From feature level 11 on.
+    OwnRoles(ResourceId),
 }
 
 impl Catalog {
@@ -73,7 +75,12 @@ impl Catalog {
             let granted =
                 Some(identity.granted).filter(|granted| *granted != GrantedSettings::default());
             let granted = granted.map(|granted| AccessRecord::Granted(*id, granted));
-            std::iter::once(AccessRecord::Identity(*id, Arc::clone(identity))).chain(granted)
+            let own_roles = identity
+                .has_own_roles
+                .then_some(AccessRecord::OwnRoles(*id));
+            std::iter::once(AccessRecord::Identity(*id, Arc::clone(identity)))
+                .chain(granted)
+                .chain(own_roles)
         });
         let spaces = self.access.spaces.iter().flat_map(|(space, own)| {
             let roles = own
@@ -158,6 +165,10 @@ impl Catalog {
             AccessRecord::Granted(id, granted) => {
                 let identity = Arc::make_mut(self.access.identities.get_mut(&id)?);
                 std::mem::replace(&mut identity.granted, granted) == GrantedSettings::default()
+            }
+            AccessRecord::OwnRoles(id) => {
+                let identity = Arc::make_mut(self.access.identities.get_mut(&id)?);
+                !std::mem::replace(&mut identity.has_own_roles, true)
             }
         };
         is_new.then_some(())
@@ -548,6 +559,7 @@ impl Editor {
             let identity = Identity {
                 settings: new.clone(),
                 granted: identity.granted_after_edit(new),
+                has_own_roles: identity.has_own_roles && old.roles == new.roles,
                 ..*identity
             };
             self.catalog.set_identity(&principal, Arc::new(identity))?;

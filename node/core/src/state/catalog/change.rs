@@ -107,6 +107,9 @@ pub enum Edit {
     ReportFile(Box<FileReport>),
     /// From feature level 9 on.
     Stream(Box<StreamEdit>),
+    /// As [`Self::Access`], but stale unless its object still has this digest. From feature level 11 on, as the next one.
+    AccessIfUnchanged(Box<AccessEdit>, u64),
+    IntegrationIfUnchanged(Box<IntegrationEdit>, u64),
 }
 
 /// Whose connections a change ends.
@@ -187,8 +190,8 @@ impl Edit {
     pub fn grows(&self) -> bool {
         match self {
             Self::Update { .. } => false,
-            Self::Integration(edit) => edit.grows(),
-            Self::Access(edit) => edit.grows(),
+            Self::Integration(edit) | Self::IntegrationIfUnchanged(edit, _) => edit.grows(),
+            Self::Access(edit) | Self::AccessIfUnchanged(edit, _) => edit.grows(),
             Self::Stream(edit) => edit.grows(),
             _ => self.bytes() > 0,
         }
@@ -208,8 +211,8 @@ impl Edit {
                 certificate, text, ..
             } => PART + certificate.der.len() + text.len(),
             Self::AddExport { export, .. } => export.bytes(),
-            Self::Integration(edit) => PART + edit.bytes(),
-            Self::Access(edit) => PART + edit.bytes(),
+            Self::Integration(edit) | Self::IntegrationIfUnchanged(edit, _) => PART + edit.bytes(),
+            Self::Access(edit) | Self::AccessIfUnchanged(edit, _) => PART + edit.bytes(),
             Self::Stream(edit) => PART + edit.bytes(),
             Self::AddToken(token) => PART + token.name.len(),
             Self::AddServiceAccount(account) => {

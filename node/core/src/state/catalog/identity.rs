@@ -23,6 +23,10 @@ pub struct Identity {
     /// Stored in a record of its own.
     #[serde(skip)]
     pub granted: GrantedSettings,
+    /// It was given other roles than its issuer's, which has since got the same. It must not follow the issuer's next change.
+    /// Stored in a record of its own.
+    #[serde(skip)]
+    pub has_own_roles: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -146,8 +146,12 @@ impl ObjectKey {
             | Edit::AddCertificate { owner, .. }
             | Edit::AddCertificateWithText { owner, .. }
             | Edit::RemoveCertificate { owner, .. } => Vec::from_iter(of_id(owner)),
-            Edit::Access(edit) => Self::of_access_edit(edit, catalog),
-            Edit::Integration(edit) => Self::of_integration_edit(edit, integrations),
+            Edit::Access(edit) | Edit::AccessIfUnchanged(edit, _) => {
+                Self::of_access_edit(edit, catalog)
+            }
+            Edit::Integration(edit) | Edit::IntegrationIfUnchanged(edit, _) => {
+                Self::of_integration_edit(edit, integrations)
+            }
             Edit::Stream(edit) => match &**edit {
                 StreamEdit::Create { space, name, .. }
                 | StreamEdit::Update { space, name, .. }

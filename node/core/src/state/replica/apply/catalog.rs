@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use siphasher::sip::SipHasher13;
+
 use crate::{
     ids::{Actor, Incarnation, LogPosition, NodeSlot, ResourceId},
     limits::{EXPIRY_BATCH, SWEEP_BATCH},
@@ -13,6 +15,7 @@ use crate::{
             CertificateText, Change, Conflict, Creation, Edit, Resource, ResourceParent,
             RevokedAccess, Status,
         },
+        config_file::ObjectKey,
         replica::{Effect, FeatureLevel, Outcome, Refusal, Replica, apply::CommandContext},
     },
     time::WallTime,
@@ -31,6 +34,35 @@ impl Replica {
     /// those of the log.
     pub fn try_change(&mut self, change: &Change) -> Outcome {
         self.try_command(|state, step| state.change(step, change))
+    }
+
+    /// Makes the edit of a role, issuer, route or stream connection stale if the object changes after this state. Such an edit
+    /// has all settings, including those that it only read, and would otherwise undo the other change.
+    pub fn if_unchanged(&self, edit: Edit) -> Edit {
+        let objects = ObjectKey::of_edit(&edit, &self.catalog, &self.integrations);
+        let is_replaced = matches!(
+            objects[..],
+            [ObjectKey::Role(..)
+                | ObjectKey::Issuer(..)
+                | ObjectKey::Route(_)
+                | ObjectKey::Connection(..)]
+        );
+        if !is_replaced || self.level < FeatureLevel::RELEASE_0_7 {
+            return edit;
+        }
+        let digest = self.digest_of_objects(&edit);
+        match edit {
+            Edit::Access(edit) => Edit::AccessIfUnchanged(edit, digest),
+            Edit::Integration(edit) => Edit::IntegrationIfUnchanged(edit, digest),
+            other => other,
+        }
+    }
+
+    /// Log entries contain the result, so it must be the same in every release.
+    fn digest_of_objects(&self, edit: &Edit) -> u64 {
+        let objects = ObjectKey::of_edit(edit, &self.catalog, &self.integrations);
+        let values = Vec::from_iter(objects.iter().map(|object| self.object_values(object)));
+        SipHasher13::new().hash(&postcard::to_vec(&values).unwrap_or_default())
     }
 
     pub(super) fn try_command(
@@ -52,6 +84,12 @@ impl Replica {
         let key = change.operation.as_ref().and_then(|op| op.key.as_ref());
         if key.is_some_and(|key| self.operations.with_key(key).is_some()) {
             return Outcome::Unchanged;
+        }
+        if let Edit::AccessIfUnchanged(_, read) | Edit::IntegrationIfUnchanged(_, read) =
+            change.edit
+            && read != self.digest_of_objects(&change.edit)
+        {
+            return Outcome::Refused(Refusal::Conflict(Conflict::Stale));
         }
         let (first_effect, reserved) = (step.effects.len(), self.catalog.reservations().clone());
         let did = match self.edit(step, change) {
@@ -118,7 +156,7 @@ impl Replica {
                 }
                 ChangeEffect::Catalog(Some(revoked))
             }
-            Edit::Integration(edit) => changed(
+            Edit::Integration(edit) | Edit::IntegrationIfUnchanged(edit, _) => changed(
                 self.edit_integration(step, change.at, edit)?,
                 ChangeEffect::Unused,
             ),
@@ -126,7 +164,9 @@ impl Replica {
                 self.edit_stream(step, change.at, edit)?;
                 ChangeEffect::Unused
             }
-            Edit::Access(edit) => changed(self.edit_access(step, change.at, edit)?, plain),
+            Edit::Access(edit) | Edit::AccessIfUnchanged(edit, _) => {
+                changed(self.edit_access(step, change.at, edit)?, plain)
+            }
             Edit::ReportFile(_) if self.level >= FeatureLevel::RELEASE_0_5 => {
                 return Err(Conflict::Stale);
             }

@@ -5,9 +5,12 @@ use std::{collections::BTreeSet, sync::Arc};
 use crate::{
     ids::{Principal, SessionKey},
     state::{
-        catalog::{AccessEdit, Conflict, Permissions, RevokedAccess, RuleAction},
+        catalog::{
+            AccessEdit, Conflict, Permissions, RevokedAccess, RuleAction,
+            other_devices::{PRESENCE, is_of_other},
+        },
         persistent_sessions::Match,
-        replica::{Effect, Replica, apply::CommandContext},
+        replica::{Effect, FeatureLevel, Replica, apply::CommandContext},
     },
     time::WallTime,
 };
@@ -21,7 +24,22 @@ impl Replica {
         edit: &AccessEdit,
     ) -> Result<bool, Conflict> {
         let before = self.catalog.clone();
-        let change = self.catalog.edit_access(edit, step.position, at)?;
+        let mut change = self.catalog.edit_access(edit, step.position, at)?;
+        if let AccessEdit::SetIssuer { space, name, .. }
+        | AccessEdit::SetIssuerWithOptions { space, name, .. } = edit
+            && self.level >= FeatureLevel::RELEASE_0_7
+        {
+            match self
+                .catalog
+                .pass_on_roles(&before, (*space, name), step.position)
+            {
+                Ok(revoked) => change.revoked.extend(revoked),
+                Err(conflict) => {
+                    self.catalog = before;
+                    return Err(conflict);
+                }
+            }
+        }
         self.forget_edited_last_grants(&before, &change.revoked);
         for id in change.created {
             self.catalog.set_made(id, at);
@@ -53,9 +71,15 @@ impl Replica {
         };
         let mut denied = Vec::new();
         for (spool, group) in space.iter().flat_map(|space| self.groups.of_space(space)) {
-            let members = group.members.keys().filter(|key| {
-                is_affected(key) && group.name.admit(key, None, &self.catalog).is_err()
-            });
+            let is_denied = |key: &SessionKey| {
+                let rules = self.at_level(self.catalog.session_permissions(key, None));
+                group
+                    .name
+                    .admit_by_rules(key, rules, &self.catalog)
+                    .is_err()
+            };
+            let members = group.members.keys();
+            let members = members.filter(|key| is_affected(key) && is_denied(key));
             denied.extend(members.map(|key| (spool, Arc::clone(key))));
         }
         for (spool, key) in denied {
@@ -63,11 +87,12 @@ impl Replica {
         }
     }
 
-    /// Removes the sessions of users that may not read a canonical topic, so that it fills no queue of theirs.
+    /// Removes the sessions that may not read a canonical topic, so that it fills no queue of theirs.
     pub(super) fn exclude_unreadable(&self, receivers: &mut Vec<Match>, topic: &str) {
         let mut last: Option<(Principal, Permissions)> = None;
+        let checks_devices = self.level >= FeatureLevel::RELEASE_0_7 && topic.starts_with(PRESENCE);
         receivers.retain(|receiver| {
-            if !receiver.is_user {
+            if !receiver.is_user && !checks_devices {
                 return true;
             }
             let Some(session) = self.persistent_sessions.get(receiver.session) else {
@@ -77,14 +102,16 @@ impl Replica {
                 principal,
                 client_id,
             } = &*session.key;
+            if !receiver.is_user {
+                return !is_of_other(principal, PRESENCE, topic);
+            }
             match &mut last {
                 Some((user, permissions)) if user == principal => {
                     permissions.set_client_id(client_id)
                 }
                 _ => {
                     last = self
-                        .catalog
-                        .permissions(principal, client_id)
+                        .at_level(self.catalog.permissions(principal, client_id))
                         .map(|found| (*principal, found))
                 }
             }
