@@ -12,18 +12,18 @@ use crate::{
 };
 
 /// A name, and for each entry its index, its bytes and the CRC-32C of the digest input after it.
-type RecordedLog = (String, Vec<(u64, Vec<u8>, u32)>);
+type RecordedLog<'a> = (&'a str, Vec<(u64, &'a [u8], u32)>);
 
 const LOGS: &[u8] = include_bytes!("../../../tests/data/logs-of-0.6.0.postcard");
 
 #[test]
 fn recorded_logs_give_the_digests_of_0_6_0() {
-    let logs: Vec<RecordedLog> = postcard::from_bytes(LOGS).unwrap();
+    let logs: Vec<RecordedLog<'_>> = postcard::from_bytes(LOGS).unwrap();
     let mut levels = BTreeSet::new();
     for (name, entries) in logs {
         let mut replica = Replica::default();
         for (index, bytes, digest) in entries {
-            let (entry, level) = (Entry::decode(&bytes).unwrap(), replica.level());
+            let (entry, level) = (Entry::decode(bytes).unwrap(), replica.level());
             assert_eq!(entry.encode(), bytes, "{name}: entry {index}");
             replica.apply(Index(index), &entry);
             let mut input = Vec::new();
