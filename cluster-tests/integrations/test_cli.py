@@ -300,7 +300,7 @@ def test_a_transform_and_its_target_are_set_changed_and_cleared(cluster, broker,
 
 
 def test_try_prints_each_result_as_a_line(cluster, broker, tmp_path):
-    program = '., {payload: "x\\u001b y", retain: true}, {topic: "c", payload_base64: "/wA="}'
+    program = '., {payload: "x\\u001b y", retain: true}, {topic: "c", payload: ("/wA=" | @base64d)}'
     assert text(cluster, *trial(broker, program, "--payload", '{"z": 12345678901234567890123,\n"a": 1}')).splitlines() == [
         '{"topic":"a/b","payload":{"z":12345678901234567890123,"a":1},"retain":false}',
         '{"topic":"a/b","payload":"x\\u001b y","retain":true}',
@@ -318,7 +318,7 @@ def test_try_prints_each_result_as_a_line(cluster, broker, tmp_path):
 
 def test_try_reports_a_filtered_message_and_ignored_fields(cluster, broker):
     for program, flags, note in [
-        ("empty", [], "the message is filtered"), ("del(.payload)", [], "deletes its payload"),
+        ("empty", [], "the message is filtered"),
         (".celsius = 31", [], 'warning: the field "celsius" of a result is ignored'), (".qos = 2", [], 'field "qos"'),
         ("{payload: {a: 1}}", ["--columns", "b"], 'the field "a" of a payload is ignored'),
     ]:

@@ -249,7 +249,7 @@ def test_messages_without_a_client_spread_over_the_groups(six_nodes: Cluster, la
     before = groups(six_nodes, "backlog_messages")
     publish_by_all_keys(labelled)
     direct = stored()
-    republisher = labelled.integration("--republish", "--mqtt-topic", "in", "--transform", '{topic: "t/one"}')
+    republisher = labelled.integration("--republish", "--mqtt-topic", "in", "--transform", '{topic: "t/one", payload}')
     for key in range(KEYS):
         labelled.client(f"key-{key}").publish("in")
     republisher.wait("all are republished", lambda now: (now.delivered, now.backlog_messages) == (KEYS, 0))

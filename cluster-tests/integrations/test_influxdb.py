@@ -121,7 +121,7 @@ def test_a_released_program_keeps_its_names_and_types(broker: Broker, influxdb):
 
 def test_integers_are_written_on_request_and_a_wide_point_is_refused(broker: Broker, influxdb):
     lines = {"webhook": {"url": f"http://{influxdb.address}/write?db=telemetry", "format": "LINES"}}
-    program = """strict | .payload = if .topic == "line" then .payload
+    program = """.payload = if .topic == "line" then .payload
         else influx_line("air"; {}; .payload; .timestamp_ns; {typed_keys: true, integers: ["co2"]}) end"""
     integration = create(broker, program, lines)
     broker.publish("line", ["air co2=732i 1"])

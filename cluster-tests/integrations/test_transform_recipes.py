@@ -86,10 +86,3 @@ def test_timescaledb(broker: Broker, postgres: Postgres) -> None:
     assert integration.wait_drained().delivered == 2
     rows = postgres.sql("SELECT extract(epoch FROM time) - 1800000000 FROM samples WHERE sensor = 'fine' ORDER BY time")
     assert [float(fraction) for (fraction,) in rows] == [0.25, 0.5, 0.75, 0.875001]
-
-
-@pytest.mark.parametrize("page", ["transforms.md", "transform-recipes.md", "influxdb.md", "replay.md"])
-def test_every_program_of_the_manual_is_strict(page):
-    text = "".join(Page(page).sections.values())
-    programs = re.findall(r"(?:--transform|transform =)[\s\\]+'\s*(\w*)", text)
-    assert programs and set(programs) == {"strict"}

@@ -106,58 +106,36 @@ def test_the_input_describes_the_message_and_its_publisher(cluster: Cluster, bro
         "device_id": "", "username": "anna", "qos": 2, "retain": True, "user_properties": {"site": "north", "line": "7"},
         "payload": {"t": 1}, "payload_base64": base64.b64encode(b'{"t": 1}').decode(),
     }
-    assert (text["payload"], binary["payload"], binary["payload_base64"]) == ("not json", None, "/w==")
+    assert (text["payload"], binary["payload"], binary["payload_base64"]) == ("not json", "\ufffd", "/w==")
 
 
-@pytest.mark.parametrize("program", [
-    '.topic = "new"', '{topic: "new"}', '{topic: "new", payload}', '{topic: "new", payload_base64}',
-    '.payload |= . | .topic = "new"',
-])
+@pytest.mark.parametrize("program", ['.topic = "new"', '{topic: "new", payload}', '.payload |= . | .topic = "new"'])
 def test_an_unchanged_payload_keeps_its_bytes(broker: Broker, hook: Webhook, program: str) -> None:
     integration = create(broker, program, to(hook), batchSize=100)
     sent = [b'{ "b": 1.10, "a": 1e2 }\n', b"123456789012345678901234567890", b'"quoted"', b"text", b"\xff\0", b"", b"null",
-            b"NaN", b"[NaN]", b'{"a":1,"a":2}', b"1 2", b"1e999", b'"\\ud800"', b"[" * 50_000 + b"]" * 50_000]
+            b"NaN", b"[NaN]", b'""', b"5\r\n", b"1 2", b"1e999", b'"\\ud800"', b"[" * 50_000 + b"]" * 50_000]
     broker.publish("old", sent)
     assert errors(integration) == {}
     assert [(one.topic, one.payload) for one in hook.received()] == [("new", payload) for payload in sent]
 
 
 @pytest.mark.parametrize(("program", "payload", "sent"), [
-    (".payload |= (select(.temp > 30) | {temp})", b'{"temp": 20, "pin": "4711"}', []),
-    ("del(.payload, .payload_base64)", b'{"pin": "4711"}', []),
-    ('with_entries(select(.key == "topic"))', b"4711", []),
-    ("del(.[])", b"4711", []),
-    ('{topic: "public/a", payload: .payload.public} | with_entries(select(.value != null))', b'{"pin": "4711"}', []),
+    ("select(.payload.temp > 30) | .payload |= {temp}", b'{"temp": 20, "pin": "4711"}', []),
     ('{topic, payload: .payload.public} | with_entries(select(.value != null))', b'{"public": 1, "pin": "4711"}', [b"1"]),
-    ("{payload: .payload.public} | with_entries(select(.value != null))", b'{"pin": "4711"}', []),
-    ('{topic, payload} | with_entries(select(.key != "payload"))', b"4711", []),
-    ('{topic, payload} | to_entries | map(select(.key == "topic")) | from_entries | .topic = "a"', b"4711", []),
-    ('{topic, retain: null} | with_entries(select(.value != null))', b"kept", [b"kept"]),
     ("{topic, payload} | with_entries(.)", b"\xff", [b"\xff"]),
-    ('with_entries(select(.key != "payload_base64"))', b"4711\xff", []),
     ("del(.user_properties.a.b)", b"\xff", [b"\xff"]),
-    ('{topic: "a", payload} | .payload |= select(.temp > 30)', b'{"temp": 20, "pin": "4711"}', []),
-    ('{topic, payload} | del(.payload) | .topic = "a"', b"4711", []),
     ('if .payload | type == "object" then del(.payload.pin) else .payload = null end', b"4711\xff", [b"null"]),
     ('.payload |= if type == "object" then .temp end', b"\xff", [b"\xff"]),
-    ("select(.payload == null) | {topic, payload: null}", b"4711\xff", [b"null"]),
-    ("select(.payload == null) | {topic, payload}", b"\xff", [b"\xff"]),
+    ('select(.payload | type == "object") | del(.. | .pin?)', b"4711\xff", []),
+    ('del(.. | .pin?) | select(.payload | type == "object")', b"4711\xff", []),
     (".payload |= tonumber", b"-05.3", [b"-5.3"]),
-    (".payload |= .[0]", b"4711\xff", [b"null"]),
+    (".payload |= .[0]", b"4711\xff", [b"52"]),
     (".payload |= {temp}", b'{"temp":007}', [b'{"temp":7}']),
-    ("strict | del(.payload.user.pin)", b'{"user":{"pin":"4711"},"user":null}', [b'{"user":null}']),
+    ("del(.payload.user.pin)", b'{"user":{"pin":"4711"},"user":null}', [b'{"user":null}']),
     (".payload |= {user}", b'{"user":"4711","user":1}', [b'{"user":1}']),
-    ("strict | select(.payload.a)", b'{ "a": "\\":" }', [b'{ "a": "\\":" }']),
-    ("strict | {topic, payload}", b'{"temp":nan}', [b'{"temp":nan}']),
-    ("strict | {topic, payload}", b'"on"', [b'"on"']),
-    ("strict | .payload |= ascii_downcase", b'"on"', [b'"on"']),
-    ("strict | .payload |= {temp}", b'{"temp":nan}', [b'{"temp":null}']),
-    ("{topic: .payload.to} | with_entries(select(.value != null))", b'{ "a": 1 }', [b'{ "a": 1 }']),
-    ("del(.payload_base64)", b"4711\xff", []),
-    ("del(.payload_base64)", b'{ "a": 1 }', [b'{ "a": 1 }']),
-    ('del(.payload) | .payload_base64 = "eA=="', b"4711", [b"x"]),
-    (".payload = .payload.room", b"4711\xff", [b"null"]),
-    ("{payload: .payload.room}", b"4711\xff", [b"null"]),
+    ('.topic = "a"', b'{"a":1,"a":2}', [b'{"a":1,"a":2}']),
+    ("select(.payload.a)", b'{ "a": "\\":" }', [b'{ "a": "\\":" }']),
+    (".payload |= {temp}", b'{"temp":nan}', [b'{"temp":null}']),
     ("{payload: null}", b"4711", [b"null"]),
     (".payload.n |= round", b'{"n": 21.0}', [b'{"n":21}']),
     ("del(.payload.pin)", b'{"pin": 4711, "unit": "\xb0C"}', ['{"unit":"\ufffdC"}'.encode()]),
@@ -170,9 +148,10 @@ def test_nothing_is_sent_that_the_program_removed(broker, hook, program, payload
     assert (payloads(hook), status.filtered, status.dead_letters) == (sent, 1 - len(sent), 0)
 
 
-@pytest.mark.parametrize(
-    "program", ["del(.payload.pin)", ".payload |= del(.pin)", "del(.. | .pin?)", "strict | del(.payload.pin)"]
-)
+@pytest.mark.parametrize("program", [
+    "del(.payload.pin)", ".payload |= del(.pin)", "del(.. | .pin?)", "strict | del(.. | .pin?)", "del(.payload.pin?)",
+    "try del(.. | .pin?) catch empty", "del(.. | .pin?)? // .", "(.payload.pin? | values) |= empty",
+])
 def test_a_deletion_in_a_binary_payload_makes_a_dead_letter(broker, hook, program):
     integration = create(broker, program, to(hook))
     binary = [b"\xa1cpind4711", b'{"pin": "4711"}\xff', b'{"pin": "4711", "unit": "\xb0C"}\0']
@@ -188,30 +167,64 @@ def tried(broker, program, payload):
     return response.get("error") or sent, response.get("warnings", [])
 
 
+@pytest.mark.parametrize("start", ["", "strict | "])
 @pytest.mark.parametrize("payload", [b'{ "pin": "4711" }', b"4711\xff", b"text", b"null", b""])
-def test_a_strict_result_is_sent_with_its_payload_and_fails_without_one(broker, payload):
+def test_a_result_is_sent_with_its_payload_and_fails_without_one(broker, start, payload):
     for program in '.topic = "a"', "{topic, payload}", "del(.payload_base64)", "with_entries(.)", "{payload: [.payload][0]}":
-        assert tried(broker, f"strict | {program}", payload) == ([payload], []), program
+        assert tried(broker, start + program, payload) == ([payload], []), program
     rebuilt = "{topic, payload} | tojson | fromjson | {topic}"
     for program in '{topic: "a"}', "del(.payload)", "{topic, payload_base64}", "{}", rebuilt:
-        assert "has no payload" in tried(broker, f"strict | {program}", payload)[0], program
-    assert tried(broker, "strict | .payload = null", payload) == ([b"null"], [])
-    assert tried(broker, 'strict | def bytes: "/w==" | @base64d; {payload: bytes}', payload) == ([b"\xff"], [])
-    assert "cannot set payload_base64" in tried(broker, 'strict | .payload_base64 = "eA=="', payload)[0]
+        assert "has no payload" in tried(broker, start + program, payload)[0], program
+    assert tried(broker, start + ".payload = null", payload) == ([b"null"], [])
+    assert tried(broker, start + 'def bytes: "/w==" | @base64d; {payload: bytes}', payload) == ([b"\xff"], [])
+    assert "cannot set payload_base64" in tried(broker, start + '.payload_base64 = "eA=="', payload)[0]
 
 
-def test_a_deletion_that_a_binary_payload_does_not_reach_is_no_error(broker):
-    program = 'if .payload == null then (.topic = "a"), (.topic = "b") else .payload.meta |= del(.pin) end'
-    assert tried(broker, program, b"\xff")[0] == [b"\xff"] * 2
+@pytest.mark.parametrize("program", [
+    '{topic: "public/a", temp: .payload.temp}', '{topic: "public/a", data: {temp: .payload.temp}}',
+    '{topic: "public/a", payload: .payload.public} | with_entries(select(.value != null) | .key |= ascii_downcase)',
+])
+def test_a_payload_that_a_result_leaves_out_is_not_published(broker, program):
+    integration, client = create(broker, program, REPUBLISH, "in"), subscriber(broker, "public/#")
+    broker.publish("in", [secret := b'{"temp": 31, "pin": "4711"}'])
+    assert_errors(integration, {secret: "a result has no payload"})
+    client.expect_quiet()
 
 
-def test_a_trial_says_when_a_result_gets_the_original_payload(broker):
-    for program, payload in ('{topic: "a"}', b"4711"), ("{topic, payload}", b"\xff"):
-        sent, (warning,) = tried(broker, program, payload)
-        assert sent == [payload] and "the original" in warning and "`strict |`" in warning
-    assert tried(broker, '.topic = "a"', b"4711") == ([b"4711"], [])
-    crowded = '{payload: 1} + ([range(20) | {key: tostring}] | from_entries), {topic: "a"}'
-    assert any("gets the original" in warning for warning in tried(broker, crowded, b"4711")[1])
+@pytest.mark.parametrize(("program", "given", "sent"), [
+    (".payload |= ascii_downcase", [b'"ON"', b'"on"', b"on"], b"on"),
+    ('.payload |= ltrimstr("x")', [b'"xon"', b'"on"'], b"on"),
+    ('{payload: (.payload | sub("x"; ""))}', [b'"xon"', b'"on"'], b"on"),
+    (".payload |= .[:2]", [b'"only"', b'"on"'], b"on"),
+    (".payload |= trim", [b'" "', b'""'], b""),
+    (".payload |= floor", [b"5.5\r\n", b"5\r\n", b"\xef\xbb\xbf5"], b"5"),
+    (".payload |= {a}", [b'{"a": 1, "b": 2}', b'{"a": 1}'], b'{"a":1}'),
+    (".payload |= del(.b)", [b'{"a": 1, "b": 2}', b'{"a": 1}'], b'{"a":1}'),
+])
+def test_equal_results_give_equal_bytes(broker, program, given, sent):
+    assert [tried(broker, program, payload)[0] for payload in given] == [[sent]] * len(given)
+
+
+def test_a_payload_keeps_its_bytes_where_the_program_does_not_assign_it(broker):
+    assert tried(broker, "(.payload |= ascii_downcase), ., {payload: .payload}", b'"on"')[0] == [b"on", b'"on"', b'"on"']
+
+
+def test_reading_a_field_that_messages_lack_is_an_error(broker):
+    integration = create(broker, "select(.temp > 30)", REPUBLISH)
+    broker.publish("t", [payload := b'{"temp": 31}'])
+    assert_errors(integration, {payload: ".payload.temp"})
+    for program in [
+        "strict | select(.temp > 30)", "select(.temp? == null)", "try select(.temp > 30) catch empty", "{payload: (.temp // 0)}",
+        "{payload: {temp}}", "del(.temp)", r'.topic = "a" | select(.qos < 2) | .topic += "/\(.temp)"', ".payload = .temp * 2",
+        '.topic as $t | if .["temp"] then . else empty end', '.payload = influx_line("m"; {}; .temp)',
+    ]:
+        assert ".payload.temp" in tried(broker, program, payload)[0], program
+    for program in [
+        ".temp = .payload.temp | {payload: .temp}", ".payload |= .temp", ".payload | {payload: .temp}",
+        "{payload: first(.. | .temp? | numbers)}", 'if .topic == "t" then {payload: 31} else {payload: .temp} end',
+        "if .retain then .skip = true end | select(.skip | not) | {payload: 31}",
+    ]:
+        assert tried(broker, program, payload)[0] == [b"31"], program
 
 
 def test_a_constant_regular_expression_that_does_not_compile_is_a_warning(cluster, broker):
@@ -244,12 +257,13 @@ def test_a_failure_or_an_invalid_result_makes_the_original_a_dead_letter(broker:
     integration = create(broker, program, to(hook), batchSize=100)
     bad = {
         b"error": "no such sensor", b"many": "more than 10000 results", b"large": "exceed 4 MiB", b"7": "a result is a number",
-        b'{"temp":1}': "no topic, retain, payload", b'{"topic":"a/#"}': "without wildcards", b'{"topic":1}': "expected a string",
-        b'{"retain":1}': "expected true or false", b'{"payload_base64":"!"}': "not base64",
+        b'{"temp":1}': "has no payload", b'{"topic":"a/#","payload":1}': "without wildcards",
+        b'{"topic":1,"payload":1}': "expected a string", b'{"retain":1,"payload":1}': "expected true or false",
+        b'{"payload_base64":"/w=="}': "cannot set payload_base64",
     }
-    broker.publish("t", [b'{"payload":"text"}', *bad, b'{"payload":{"a": [1]}}', b'{"payload_base64":"/w=="}'])
+    broker.publish("t", [b'{"payload":"text"}', *bad, b'{"payload":{"a": [1]}}'])
     assert_errors(integration, bad)
-    assert payloads(hook) == [b"text", b'{"a":[1]}', b"\xff"]
+    assert payloads(hook) == [b"text", b'{"a":[1]}']
 
 
 def test_a_dead_letter_among_filtered_messages_is_only_a_warning(cluster: Cluster, broker: Broker) -> None:
@@ -293,7 +307,7 @@ def test_a_program_that_does_not_compile_is_refused_everywhere(cluster: Cluster,
     integration, api = create(broker, ".", REPUBLISH), cluster.apis[0]
     refused = {
         "select(.a >)": "line 1, column 12: expected", '# a comment\n import "a" as a; .': "line 2, column 2: import",
-        'include "a"; .': "line 1, column 1: import, include", ". | strict": "must be the first step",
+        'include "a"; .': "line 1, column 1: import, include",
         "." + " " * 16_384: "16384", "": "required for target.republish",
     }
     for program, problem in refused.items():
@@ -477,7 +491,7 @@ def test_a_result_is_retained_on_request_and_keeps_its_properties(cluster: Clust
 def test_a_result_beyond_the_retained_limit_is_a_dead_letter_until_there_is_room() -> None:
     environment = os.environ | {"MAINSTAY_LIMITS_SPACE_RETAINED_TOPICS": "1"}
     with Cluster(1, environment=environment) as cluster, Broker(cluster) as broker:
-        integration, client = create(broker, '{topic: "state", retain: true}', REPUBLISH, "in"), broker.client()
+        integration, client = create(broker, '{topic: "state", retain: true, payload}', REPUBLISH, "in"), broker.client()
         client.publish("other", b"x", retain=True)
         client.publish("in", b"on")
         assert_errors(integration, {b"on": "retained"})

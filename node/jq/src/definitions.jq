@@ -7,6 +7,9 @@ def _last_or_null(f): last(null, f);
 def _first_step: [., true];
 def _step_value: .[:1][];
 
+# The manual of 0.6.0 began every transform with `strict |`.
+def strict: .;
+
 def env: $ENV;
 def halt_error: error;
 def halt_error($code): error;
@@ -44,7 +47,6 @@ def nth($index; f): first(skip($index; f));
 
 # Paths
 def setpath(path; value): value as $value | _set_path(path; $value);
-def del(f): delpaths([path(f)]);
 def paths(f): path(.. | select(f)) | select(. != []);
 def pick(f): . as $all | reduce path(f) as $path (null; setpath($path; $all | getpath($path)));
 def leaf_paths: paths(scalars);

@@ -8,35 +8,27 @@ use jaq_core::{
     path::Part,
 };
 
-use crate::syntax::Code;
+use crate::syntax::{Code, constant_key};
 
 /// What a term does with an input that has the fields.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Use {
+pub(crate) enum Use {
     /// Its results do not depend on them.
     None,
     /// A result may be the input, with other fields changed.
     Passes,
+    /// A result may be a new object that has them unchanged, as that of `{topic, payload}`.
+    Copies,
     /// Anything else.
     Reads,
 }
 
-/// `false` only if no result depends on these fields, and one that is the input has them unchanged.
-pub(crate) fn may_read(program: &Code<'_>, fields: &[&str]) -> bool {
-    use_of(program, fields) == Use::Reads
-}
-
-pub(crate) fn writes_null_payload(program: &str) -> bool {
-    let text = program.replace([' ', '\t', '\n', '"', '|'], "");
-    text.contains("payload:null") || text.contains("payload=null")
-}
-
 /// The term is not [regrouped](crate::syntax::regrouped), which can only overstate its use.
-fn use_of(term: &Code<'_>, fields: &[&str]) -> Use {
+pub(crate) fn use_of(term: &Code<'_>, fields: &[&str]) -> Use {
     // For a term whose results are inspected.
     let value = |term: &Code<'_>| match use_of(term, fields) {
         Use::None => Use::None,
-        Use::Passes | Use::Reads => Use::Reads,
+        Use::Passes | Use::Copies | Use::Reads => Use::Reads,
     };
     let values =
         |terms: &mut dyn Iterator<Item = &Code<'_>>| terms.map(value).max().unwrap_or(Use::None);
@@ -47,6 +39,7 @@ fn use_of(term: &Code<'_>, fields: &[&str]) -> Use {
         Term::Call("true" | "false" | "null" | "empty", arguments) if arguments.is_empty() => {
             Use::None
         }
+        Term::Call("error", arguments) if arguments.len() == 1 => value(&arguments[0]),
         Term::Call("select", arguments) => values(&mut arguments.iter()).max(Use::Passes),
         Term::Arr(items) => values(&mut items.as_deref().into_iter()),
         Term::Str(_, parts) => values(&mut parts.iter().filter_map(|part| match part {
@@ -56,7 +49,8 @@ fn use_of(term: &Code<'_>, fields: &[&str]) -> Use {
         Term::Obj(entries) => {
             let uses = entries.iter().map(|(key, entry)| match entry {
                 Some(entry) => value(key).max(value(entry)),
-                None if is_other_field(key, fields) => Use::None,
+                None if is_other_field(key, fields) || matches!(key, Term::Var(_)) => Use::None,
+                None if constant_key(key).is_some() => Use::Copies,
                 None => Use::Reads,
             });
             uses.max().unwrap_or(Use::None)
@@ -87,7 +81,10 @@ fn use_of(term: &Code<'_>, fields: &[&str]) -> Use {
         }
         Term::BinOp(left, operator, right) => match operator {
             BinaryOp::Pipe(None) => match use_of(left, fields) {
-                Use::Passes => use_of(right, fields),
+                kept @ (Use::Passes | Use::Copies) => match use_of(right, fields) {
+                    Use::Passes => kept,
+                    other => other,
+                },
                 other => other,
             },
             BinaryOp::Pipe(Some(jaq_core::load::parse::Pattern::Var(_))) => {
@@ -110,5 +107,5 @@ fn use_of(term: &Code<'_>, fields: &[&str]) -> Use {
 }
 
 fn is_other_field(key: &Code<'_>, fields: &[&str]) -> bool {
-    matches!(key, Term::Str(None, parts) if matches!(parts[..], [StrPart::Str(name)] if !fields.contains(&name)))
+    constant_key(key).is_some_and(|name| !fields.contains(&name))
 }

@@ -1,6 +1,6 @@
 //! The functions that are written in Rust. Each replaces the library's function of the same name and arity.
 //!
-//! Names that begin with `_` serve `definitions.jq` and [`crate::rewrite`].
+//! Names that begin with `_` serve `definitions.jq`, [`crate::rewrite`] and [`crate::missing_fields`].
 
 use jaq_core::{
     Bind, Cv, Exn, Native, ValX, ValXs,
@@ -12,7 +12,7 @@ use jaq_core::{
 use jaq_json::{Map, Num, Rc, Val};
 
 use crate::{
-    arithmetic, deleted_payload,
+    arithmetic,
     json::{self, describe, type_name},
     line_protocol, number,
     observations::Observations,
@@ -61,6 +61,14 @@ fn values() -> Vec<Fun<Data>> {
         function!("contains", |x, part| checked_contains(&x, &part)),
         function!("bsearch", |x, item| Ok(search(items(&x)?, &item).into())),
         function!("to_entries", |x| to_entries(&x)),
+        function!("_copy", |x| Ok(copied(x))),
+        function!("_expect_field", |x, key| {
+            if paths::has(&x, &key) == Ok(false) {
+                let name = strings::text(&key)?.to_string();
+                Observations::update(|run| _ = run.missing_field.get_or_insert(name));
+            }
+            Ok(true.into())
+        }),
         function!("_merged", |x| merged(items(&x)?)),
         function!("_set_path", |mut x, path, new| {
             paths::set_path(&mut x, items(&path)?, new).map(|()| x)
@@ -148,6 +156,11 @@ fn generators() -> Vec<Fun<Data>> {
             Native::new(|cv| box_once(update(cv))),
         ),
         (
+            "del",
+            [filter.clone()].into(),
+            Native::new(|cv| box_once(delete(cv))),
+        ),
+        (
             "_steps",
             [filter.clone()].into(),
             Native::new(|cv| steps(cv)),
@@ -192,19 +205,29 @@ fn update<'a>((mut context, input): Cv<'a, Data>) -> ValX<'a, Value> {
     Ok(Value(value))
 }
 
+fn delete<'a>((mut context, input): Cv<'a, Data>) -> ValX<'a, Value> {
+    let all = paths_of(&mut context, &input)?;
+    let (Value(mut value), mut all) = (input, Vec::from_iter(all.iter().map(Vec::as_slice)));
+    paths::delete_paths(&mut value, &mut all).map_err(exception)?;
+    Ok(Value(value))
+}
+
 /// Of the last argument.
 fn paths_of<'a>(
     context: &mut jaq_core::Ctx<'a, Data>,
     input: &Value,
 ) -> ValX<'a, Vec<Vec<Val>>, Value> {
     let (filter, context) = context.pop_fun();
+    Observations::update(|run| run.has_indexed_bytes = false);
     let found = filter.paths((context, (input.clone(), Default::default())));
     let paths = found.map(|found| {
         let mut path: Vec<Val> = found?.1.iter().map(|key| key.0.clone()).collect();
         path.reverse();
         Ok(path)
     });
-    paths.collect()
+    let paths = paths.collect::<ValX<'a, _, Value>>()?;
+    Observations::update(|run| run.has_skipped_bytes |= run.has_indexed_bytes);
+    Ok(paths)
 }
 
 /// The update of a `foreach`. jq continues only from its last result, or from null, but the library from each.
@@ -263,27 +286,28 @@ fn to_entries(value: &Val) -> Result<Val, String> {
             .enumerate()
             .map(|(at, item)| entry(at.into(), item))
             .collect()),
-        Val::Obj(entries) => {
-            let has_payload = entries.keys().any(deleted_payload::is_payload);
-            Observations::update(|run| run.has_split_payload |= has_payload);
-            let key = |key| deleted_payload::entry_key(key, has_payload);
-            Ok(entries
-                .iter()
-                .map(|(name, value)| entry(key(name), value))
-                .collect())
-        }
+        Val::Obj(entries) => Ok(entries
+            .iter()
+            .map(|(name, value)| entry(name.clone(), value))
+            .collect()),
         other => Err(format!("{} has no keys", describe(other))),
     }
 }
 
-/// The sum of objects. A capacity tells a transform that an empty one has lost its payload.
+/// An equal value at an address of its own.
+fn copied(mut value: Val) -> Val {
+    match &mut value {
+        Val::TStr(bytes) | Val::BStr(bytes) => **bytes = bytes.to_vec().into(),
+        Val::Arr(items) => _ = Rc::make_mut(items),
+        Val::Obj(entries) => _ = Rc::make_mut(entries),
+        _ => {}
+    }
+    value
+}
+
+/// The sum of objects.
 fn merged(objects: &[Val]) -> Result<Val, String> {
-    let mut all = Map::default();
-    all.reserve(
-        objects
-            .len()
-            .max(Observations::so_far().has_split_payload.into()),
-    );
+    let all = Map::with_capacity_and_hasher(objects.len(), Default::default());
     let add = |all, one: &Val| arithmetic::calculate(all, Math::Add, one.clone());
     objects.iter().try_fold(Val::obj(all), add)
 }

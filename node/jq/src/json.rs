@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use bytes::Bytes;
-use jaq_json::{Map, Num, Rc, Val};
+use jaq_json::{Map, Rc, Val};
 
 use crate::number;
 
@@ -42,20 +42,10 @@ pub fn to_json(value: Val) -> Result<String, String> {
     Ok(text(&value))
 }
 
-/// Stricter than equality: `21` is not `21.0`, and the order of keys counts.
-pub fn is_same_json(left: &Val, right: &Val) -> bool {
+/// Stricter than equality: `21` is not `21.0`.
+pub fn is_same_scalar(left: &Val, right: &Val) -> bool {
     match (left, right) {
-        (Val::Num(x), Val::Num(y)) if !is_nan(x) && !is_nan(y) => text(left) == text(right),
-        (Val::Num(x), Val::Num(y)) => is_nan(x) && is_nan(y),
-        (Val::Arr(x), Val::Arr(y)) => {
-            Rc::ptr_eq(x, y)
-                || x.len() == y.len() && x.iter().zip(&**y).all(|(x, y)| is_same_json(x, y))
-        }
-        (Val::Obj(x), Val::Obj(y)) => {
-            let mut entries = x.iter().zip(&**y);
-            Rc::ptr_eq(x, y)
-                || x.len() == y.len() && entries.all(|(x, y)| x.0 == y.0 && is_same_json(x.1, y.1))
-        }
+        (Val::Num(_), Val::Num(_)) => text(left) == text(right),
         // Each of a message's results has its base64, which may be long.
         (Val::TStr(x), Val::TStr(y)) => std::ptr::eq(&x[..], &y[..]) || x == y,
         _ => left == right,
@@ -93,10 +83,6 @@ pub(crate) fn type_name(value: &Val) -> &'static str {
 /// Such as `string ("on")`, for an error.
 pub(crate) fn describe(value: &Val) -> String {
     format!("{} ({})", type_name(value), excerpt(value))
-}
-
-fn is_nan(number: &Num) -> bool {
-    matches!(number, Num::Float(double) if double.is_nan())
 }
 
 fn invalid_key(value: &Val) -> Option<&Val> {

@@ -7,7 +7,6 @@ mod number;
 
 mod json;
 
-mod deleted_payload;
 mod observations;
 
 mod arithmetic;
@@ -23,13 +22,13 @@ mod functions;
 mod syntax;
 
 mod field_use;
+mod missing_fields;
 mod rewrite;
 
 mod program;
 
-pub use deleted_payload::has_lost_payload;
 pub use jaq_json::{Map, Rc, Val};
-pub use json::{is_same_json, parse_json_bytes};
+pub use json::{is_same_scalar, parse_json_bytes};
 pub use json::{parse_json, to_json};
 pub use observations::Observations;
 pub use program::{Environment, Program};

@@ -1,41 +1,33 @@
 //! What a run did that its results do not show. The library gives functions no state, so it is kept for the thread.
+//!
+//! Unlike an error, an observation cannot be hidden by `?`, `//` or `try`.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Observations {
-    /// It deleted a part of a `payload` that is null, or of null itself.
-    pub has_deleted_in_null: bool,
-    /// It called `to_entries` on an object with a payload.
-    pub(crate) has_split_payload: bool,
+    /// The first field that the run read from a message that lacks it.
+    pub missing_field: Option<String>,
+    /// An assignment or a deletion looked for a field in bytes, and went on without it.
+    pub has_skipped_bytes: bool,
+    /// The paths that are being collected looked for a field in bytes.
+    pub(crate) has_indexed_bytes: bool,
     /// The most fields in a result of `influx_line`, if they are more than it allows with `typed_keys`.
     pub wide_line: Option<usize>,
 }
 
 thread_local! {
-    static OF_RUN: Cell<Observations> = Cell::default();
+    static OF_RUN: RefCell<Observations> = RefCell::default();
 }
 
 impl Observations {
-    /// Call it before a run.
-    pub fn reset() {
-        OF_RUN.take();
-    }
-
-    /// Since the last reset on this thread.
+    /// Returns those of this thread since the last call.
     #[must_use]
-    pub fn so_far() -> Self {
-        OF_RUN.get()
-    }
-
-    /// Forgets what was observed after these.
-    pub fn restore(self) {
-        OF_RUN.set(self);
+    pub fn take() -> Self {
+        OF_RUN.take()
     }
 
     pub(crate) fn update(change: impl FnOnce(&mut Self)) {
-        let mut observations = OF_RUN.get();
-        change(&mut observations);
-        OF_RUN.set(observations);
+        OF_RUN.with_borrow_mut(change);
     }
 }

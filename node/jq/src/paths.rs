@@ -5,7 +5,6 @@ use std::ops::Range;
 use jaq_json::{Map, Rc, Val};
 
 use crate::{
-    deleted_payload,
     json::{describe, excerpt, type_name},
     number::to_double,
     observations::Observations,
@@ -48,6 +47,9 @@ pub(crate) fn get(value: &Val, key: &Val) -> Result<Val, String> {
         }
         (Val::Null, Val::TStr(_) | Val::Num(_) | Val::Obj(_)) => Val::Null,
         _ => {
+            if matches!(value, Val::BStr(_)) {
+                Observations::update(|run| run.has_indexed_bytes = true);
+            }
             let (value, key) = (describe(value), excerpt(key));
             return Err(format!("cannot index {value} with {key}"));
         }
@@ -150,9 +152,6 @@ pub(crate) fn delete_paths(value: &mut Val, paths: &mut [&[Val]]) -> Result<(), 
         *value = Val::Null;
         return Ok(());
     }
-    if matches!(value, Val::Null) && !paths.is_empty() {
-        Observations::update(|run| run.has_deleted_in_null = true);
-    }
     let mut keys = Vec::new();
     for group in paths.chunk_by(|x, y| x[0] == y[0]) {
         let key = &group[0][..1];
@@ -165,8 +164,6 @@ pub(crate) fn delete_paths(value: &mut Val, paths: &mut [&[Val]]) -> Result<(), 
             let mut rests: Vec<_> = group.iter().map(|path| &path[1..]).collect();
             delete_paths(&mut part, &mut rests)?;
             set_path(value, key, part)?;
-        } else if deleted_payload::is_payload(&key[0]) {
-            Observations::update(|run| run.has_deleted_in_null = true);
         }
     }
     delete_keys(value, &keys)
@@ -197,13 +194,7 @@ fn delete_keys(value: &mut Val, keys: &[&Val]) -> Result<(), String> {
     match value {
         _ if is_kept.clone().all(|is_kept| is_kept) => {}
         Val::Arr(items) => Rc::make_mut(items).retain(|_| is_kept.next() == Some(true)),
-        Val::Obj(entries) => {
-            let entries = Rc::make_mut(entries);
-            entries.retain(|_, _| is_kept.next() == Some(true));
-            if keys.iter().copied().any(deleted_payload::is_payload) {
-                deleted_payload::mark_deletion(entries);
-            }
-        }
+        Val::Obj(entries) => Rc::make_mut(entries).retain(|_, _| is_kept.next() == Some(true)),
         _ => {}
     }
     Ok(())

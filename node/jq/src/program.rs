@@ -12,9 +12,9 @@ use jaq_core::{
 use jaq_json::Val;
 
 use crate::{
-    field_use,
+    field_use::{Use, use_of},
     functions::{self, Data},
-    json, regex,
+    json, missing_fields, regex,
     rewrite::Rewriter,
     syntax,
     value::Value,
@@ -24,7 +24,6 @@ use crate::{
 const DEFINITIONS: &str = include_str!("definitions.jq");
 /// The definition that is the program.
 const PROGRAM: &str = "_program";
-/// As the first step of a transform, it selects the strict rules for payloads.
 const STRICT: &str = "strict";
 const ENV: &str = "$ENV";
 /// What [`Environment::Isolated`] lacks.
@@ -54,7 +53,7 @@ const PAYLOAD_FIELDS: [&str; 2] = ["payload", "payload_base64"];
 pub enum Environment {
     /// The variables, clock and time zone of the process.
     Process,
-    /// Nothing, so that the same input always gives the same results.
+    /// Nothing, so that the same input always gives the same results. The input is the message of a transform.
     Isolated,
 }
 
@@ -62,7 +61,8 @@ pub struct Program {
     filter: Filter<Data>,
     variables: Option<Value>,
     reads_payload: bool,
-    writes_null_payload: bool,
+    examines_payload: bool,
+    computes_payload: bool,
     is_strict: bool,
     /// The regular expressions that are constants, with their flags.
     patterns: Vec<(String, String)>,
@@ -82,13 +82,18 @@ impl Program {
             ),
             None => syntax_error(text, &error).unwrap_or_else(|| UNPARSABLE.to_owned()),
         })?;
-        let (is_strict, program) = match program {
+        let (is_strict, mut program) = match program {
             Term::BinOp(first, BinaryOp::Pipe(None), rest) if matches!(&*first, Term::Call(STRICT, arguments) if arguments.is_empty()) => {
                 (true, *rest)
             }
             other => (false, other),
         };
-        let reads_payload = field_use::may_read(&program, &PAYLOAD_FIELDS);
+        let payload_use = use_of(&program, &PAYLOAD_FIELDS);
+        let examines_payload =
+            payload_use == Use::Reads && use_of(&program, &["payload"]) != Use::None;
+        if environment == Environment::Isolated {
+            missing_fields::add_checks(&mut program);
+        }
         let own: Vec<_> = functions::all().collect();
         let is_replaced = |definition: &parse::Def| {
             own.iter().any(|(name, arguments, _)| {
@@ -134,11 +139,6 @@ impl Program {
                 let unknown = errors.iter().flat_map(|(_, errors)| errors);
                 let mut unknown: Vec<_> = unknown
                     .map(|(name, kind)| match is_available(name) {
-                        true if *name == STRICT => at(
-                            text,
-                            name,
-                            format_args!("{STRICT} must be the first step: begin the program with `{STRICT} |`"),
-                        ),
                         true => at(
                             text,
                             name,
@@ -161,8 +161,9 @@ impl Program {
         Ok(Self {
             filter,
             variables,
-            reads_payload,
-            writes_null_payload: field_use::writes_null_payload(text),
+            reads_payload: payload_use > Use::Passes,
+            examines_payload,
+            computes_payload: rewriter.computes_payload,
             is_strict,
             patterns: rewriter.patterns,
         })
@@ -190,9 +191,14 @@ impl Program {
         self.reads_payload
     }
 
-    /// Whether its text has `payload: null` or `.payload = null`.
-    pub fn writes_null_payload(&self) -> bool {
-        self.writes_null_payload
+    /// `false` only if it at most passes `.payload` on, or builds its results without that field.
+    pub fn examines_payload(&self) -> bool {
+        self.examines_payload
+    }
+
+    /// Whether it has a term such as `.payload |= round` or `{payload: 0}`.
+    pub fn computes_payload(&self) -> bool {
+        self.computes_payload
     }
 
     /// Passes each result to `receive`, also those before an error.

@@ -16,7 +16,9 @@ use jaq_core::{
     path::{Opt, Part, Path},
 };
 
-use crate::syntax::{Code, alternatives, binary, regrouped};
+use crate::syntax::{
+    Code, alternatives, binary, call, constant_key, first_field, piped, regrouped,
+};
 
 /// Each is read only by the term that binds it, so a nested term can use the same name.
 const OPERAND: &str = "$__operand";
@@ -29,6 +31,8 @@ pub(crate) struct Rewriter<'s> {
     called: Vec<&'s str>,
     /// The regular expressions that are constants, with their flags.
     pub(crate) patterns: Vec<(String, String)>,
+    /// Whether a term so far [computes a payload](Self::payload).
+    pub(crate) computes_payload: bool,
 }
 
 impl<'s> Rewriter<'s> {
@@ -69,6 +73,13 @@ impl<'s> Rewriter<'s> {
                 let (source, pattern, body) =
                     (self.term(*left), self.pattern(pattern), self.term(*body));
                 destructure(source, pattern, body)
+            }
+            Term::BinOp(
+                left,
+                operator @ (BinaryOp::Assign | BinaryOp::Update | BinaryOp::UpdateMath(_)),
+                right,
+            ) if first_field(&left) == Some(("payload", 0)) => {
+                operation(self.term(*left), operator, self.payload(*right))
             }
             Term::BinOp(left, operator, right) => {
                 operation(self.term(*left), operator, self.term(*right))
@@ -118,6 +129,24 @@ impl<'s> Rewriter<'s> {
         Box::new(self.term(term))
     }
 
+    /// The value of a field `payload`. A transform sends the original bytes for the very value that it got, so a computed one
+    /// is copied: `ltrimstr` and others return their input if they change nothing, and equal results must give equal bytes.
+    fn payload(&mut self, term: Code<'s>) -> Code<'s> {
+        let is_passed_on = match &term {
+            Term::Id | Term::Var(_) => true,
+            Term::Path(_, path) => matches!(
+                path.0.last(),
+                Some((Part::Index(_) | Part::Range(None, None), _))
+            ),
+            _ => false,
+        };
+        self.computes_payload |= !is_passed_on;
+        match is_passed_on {
+            true => self.term(term),
+            false => piped(self.term(term), call("_copy", [])),
+        }
+    }
+
     fn pattern(&mut self, pattern: Pattern<&'s str>) -> Pattern<&'s str> {
         match pattern {
             Pattern::Var(_) => pattern,
@@ -153,9 +182,13 @@ impl<'s> Rewriter<'s> {
 
     /// The library loses the error of a key or an entry if a later one has no result.
     fn object(&mut self, entries: Vec<(Code<'s>, Option<Code<'s>>)>) -> Code<'s> {
-        let entries = entries
-            .into_iter()
-            .map(|(key, value)| (self.term(key), value.map(|value| self.term(value))));
+        let entries = entries.into_iter().map(|(key, value)| {
+            let value = value.map(|value| match constant_key(&key) {
+                Some("payload") => self.payload(value),
+                _ => self.term(value),
+            });
+            (self.term(key), value)
+        });
         let entries: Vec<_> = entries.collect();
         if entries.iter().all(has_one_entry) {
             return Term::Obj(entries);
@@ -325,7 +358,11 @@ fn is_constant(term: &Code<'_>) -> bool {
 /// Whether it certainly has exactly one result, unless it fails.
 fn has_one_result(term: &Code<'_>) -> bool {
     match term {
-        Term::Id | Term::Num(_) | Term::Var(_) | Term::Arr(_) | Term::Call("_update", _) => true,
+        Term::Id
+        | Term::Num(_)
+        | Term::Var(_)
+        | Term::Arr(_)
+        | Term::Call("_update" | "_copy", _) => true,
         Term::Call("_assign", arguments) => arguments.iter().skip(1).all(has_one_result),
         Term::Neg(term) => has_one_result(term),
         Term::Str(_, parts) => interpolations(parts).all(has_one_result),
@@ -369,17 +406,9 @@ fn bound<'s>(value: Code<'s>, name: &'s str, term: Code<'s>) -> Code<'s> {
     binary(value, BinaryOp::Pipe(Some(Pattern::Var(name))), term)
 }
 
-fn piped<'s>(left: Code<'s>, right: Code<'s>) -> Code<'s> {
-    binary(left, BinaryOp::Pipe(None), right)
-}
-
 fn index<'s>(term: Code<'s>, key: Code<'s>) -> Code<'s> {
     Term::Path(
         Box::new(term),
         Path(vec![(Part::Index(key), Opt::Essential)]),
     )
-}
-
-fn call<'s, const N: usize>(name: &'s str, arguments: [Code<'s>; N]) -> Code<'s> {
-    Term::Call(name, arguments.into())
 }

@@ -7,6 +7,7 @@ use jaq_core::{
         parse::{BinaryOp, Pattern, Term},
     },
     ops::Math,
+    path::Part,
 };
 
 pub(crate) type Code<'s> = Term<&'s str>;
@@ -66,6 +67,36 @@ pub(crate) fn alternatives<'s>(pattern: &Pattern<&'s str>) -> Option<Vec<Pattern
 
 pub(crate) fn binary<'s>(left: Code<'s>, operator: BinaryOp<&'s str>, right: Code<'s>) -> Code<'s> {
     Term::BinOp(Box::new(left), operator, Box::new(right))
+}
+
+pub(crate) fn piped<'s>(left: Code<'s>, right: Code<'s>) -> Code<'s> {
+    binary(left, BinaryOp::Pipe(None), right)
+}
+
+pub(crate) fn call<'s, const N: usize>(name: &'s str, arguments: [Code<'s>; N]) -> Code<'s> {
+    Term::Call(name, arguments.into())
+}
+
+/// The text of a key that has no interpolation or escape.
+pub(crate) fn constant_key<'s>(key: &Code<'s>) -> Option<&'s str> {
+    match key {
+        Term::Str(None, parts) => match parts[..] {
+            [StrPart::Str(name)] => Some(name),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// The `NAME` of a path that begins with `.NAME`, and the number of steps after it.
+pub(crate) fn first_field<'s>(term: &Code<'s>) -> Option<(&'s str, usize)> {
+    let Term::Path(of, path) = term else {
+        return None;
+    };
+    match (&**of, &path.0[..]) {
+        (Term::Id, [(Part::Index(key), _), rest @ ..]) => Some((constant_key(key)?, rest.len())),
+        _ => None,
+    }
 }
 
 fn adapted<'s>(text: &'s str, tokens: Tokens<'s>) -> Tokens<'s> {

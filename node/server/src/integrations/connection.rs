@@ -16,7 +16,7 @@ use mainstay_outbound::AddressPolicy;
 use mainstay_targets::{
     Sink, SinkContext,
     secrets::Scrubber,
-    transform::{self, Transformer, Workers},
+    transform::{StoredProgram, Transformer, Workers},
 };
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -191,8 +191,8 @@ fn transformer(
     control: &control::Handle,
     workers: &Workers,
 ) -> Option<Transformer> {
-    let program =
-        Some(transform::program(&integration.settings.target)).filter(|text| !text.is_empty())?;
+    let program = Some(StoredProgram::of(&integration.settings.target))
+        .filter(|one| !one.text().is_empty())?;
     let state = control.state();
     let catalog = state.catalog();
     let folder = catalog

@@ -30,7 +30,7 @@ pub(super) struct Input<'a> {
     pub(super) bytes: Bytes,
     pub(super) payload: Val,
     pub(super) payload_base64: Val,
-    /// It is neither JSON nor text. `payload` is then null, or its bytes for a strict program.
+    /// It is neither JSON nor text. `payload` is then its bytes.
     pub(super) is_binary: bool,
 }
 
@@ -55,8 +55,7 @@ impl<'a> Input<'a> {
             false => (None, Val::Null),
         };
         let is_binary = payload.is_none() && program.reads_payload();
-        let unparsed = || program.is_strict().then(|| Val::byte_str(bytes.clone()));
-        let payload = payload.or_else(unparsed).unwrap_or_default();
+        let payload = payload.unwrap_or_else(|| Val::byte_str(bytes.clone()));
         Self {
             encoded,
             record,
@@ -67,12 +66,6 @@ impl<'a> Input<'a> {
             payload,
             payload_base64,
         }
-    }
-
-    /// jq also reads `{"a":nan}` and `{"a":007}`.
-    pub(super) fn is_standard_json(&self) -> bool {
-        let is_json = |text| serde_json::from_str::<&RawValue>(text).is_ok();
-        std::str::from_utf8(&self.bytes).is_ok_and(is_json) && !self.repeats_key()
     }
 
     /// The program then sees only its last value.
@@ -126,7 +119,11 @@ impl<'a> Input<'a> {
 
 /// jq also reads `007`, `+49170` and `nan` as numbers. As a whole payload, these are identifiers or words.
 fn parse_payload(bytes: &Bytes) -> Option<Val> {
-    let value = parse_json_bytes(bytes)?;
+    let value = match parse_json_bytes(bytes)? {
+        // All other empty strings share an address, which would make each look like the payload that was passed on.
+        Val::TStr(text) if text.is_empty() => Val::utf8_str(bytes.slice(..0)),
+        other => other,
+    };
     let text = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
     let is_text =
         matches!(value, Val::Num(_)) && serde_json::from_slice::<&RawValue>(text).is_err();

@@ -10,8 +10,6 @@ mod input;
 
 mod payload;
 
-mod inferred_payload;
-
 mod results;
 mod worker;
 
@@ -24,7 +22,7 @@ mod pool;
 mod transformer;
 
 pub use pool::Workers;
-pub use stored::{program, with_program};
+pub use stored::{StoredProgram, keep_program, program, with_program};
 pub use transformer::Trial;
 pub use transformer::{Transformer, TrialError};
 pub use worker::run_if_worker;

@@ -1,57 +1,43 @@
-//! The payload that a result is sent with, and the rule of a program that begins with `strict`.
+//! The payload that a result is sent with.
 
 use bytes::Bytes;
-use mainstay_jq::{Map, Rc, Val, is_same_json, to_json};
+use mainstay_jq::{Map, Program, Rc, Val, is_same_scalar, to_json};
 
 use super::input::Input;
 
-pub(super) const MAX_RESULTS: u32 = 10_000;
-
-pub(super) enum Payload {
-    /// The result has it unchanged.
-    Original,
-    /// The result has none, and gets the original.
-    Implied,
-    New(Bytes),
-    /// The result is not sent.
-    Deleted,
+/// The bytes of a result's `payload`, or `None` if they are the original ones.
+pub(super) fn changed_payload(
+    program: &Program,
+    input: &Input<'_>,
+    result: &Map,
+) -> Result<Option<Bytes>, String> {
+    let base64 = field(result, "payload_base64");
+    if base64.is_some_and(|text| !is_same_scalar(text, &input.payload_base64)) {
+        return Err(
+            "a program cannot set payload_base64; expected {payload: (TEXT | @base64d)}".to_owned(),
+        );
+    }
+    let bytes = match field(result, "payload") {
+        Some(value) if is_passed_on(value, program, input) => return Ok(None),
+        Some(Val::TStr(bytes) | Val::BStr(bytes)) => Bytes::clone(bytes),
+        Some(other) => to_json(other.clone())?.into(),
+        None => {
+            return Err("a result has no payload; expected {payload: VALUE}, or {topic, payload} to send the original".to_owned());
+        }
+    };
+    Ok((bytes != input.bytes).then_some(bytes))
 }
 
-impl Payload {
-    pub(super) fn of(value: &Val) -> Result<Self, String> {
-        Ok(Self::New(match value {
-            Val::TStr(bytes) | Val::BStr(bytes) => Bytes::clone(bytes),
-            other => to_json(other.clone())?.into(),
-        }))
-    }
-
-    /// A result is sent with its `payload`, and is an error without one.
-    pub(super) fn strict(
-        input: &Input<'_>,
-        payload: Option<&Val>,
-        base64: Option<&Val>,
-    ) -> Result<Self, String> {
-        if base64.is_some_and(|text| !is_same_json(text, &input.payload_base64)) {
-            return Err(
-                "a strict program cannot set payload_base64; expected {payload: (TEXT | @base64d)}"
-                    .to_owned(),
-            );
-        }
-        match payload {
-            Some(value) if is_original(value, input) => Ok(Self::Original),
-            Some(value) => Self::of(value),
-            None => Err("a result has no payload, which a strict program requires; {topic, payload} keeps the original".to_owned()),
-        }
-    }
-}
-
-/// Whether the program has passed the payload on, or has built one that its bytes stand for exactly.
-fn is_original(value: &Val, input: &Input<'_>) -> bool {
+/// Whether it is the very value that the program got, and not merely an equal one.
+fn is_passed_on(value: &Val, program: &Program, input: &Input<'_>) -> bool {
     match (value, &input.payload) {
-        (Val::Obj(new), Val::Obj(old)) if Rc::ptr_eq(new, old) => !input.repeats_key(),
-        (Val::Arr(new), Val::Arr(old)) if Rc::ptr_eq(new, old) => !input.repeats_key(),
-        (Val::Obj(_) | Val::Arr(_), old) => is_same_json(value, old) && input.is_standard_json(),
-        (_, old) => is_same_json(value, old),
+        (Val::Obj(new), Val::Obj(old)) => Rc::ptr_eq(new, old) && !input.repeats_key(),
+        (Val::Arr(new), Val::Arr(old)) => Rc::ptr_eq(new, old) && !input.repeats_key(),
+        (Val::TStr(new) | Val::BStr(new), Val::TStr(old) | Val::BStr(old)) => {
+            std::ptr::eq(&new[..], &old[..])
+        }
+        // Numbers, booleans and null have no address. Writing one anew keeps its value.
+        (_, old) => !program.computes_payload() && is_same_scalar(value, old),
     }
 }
 

@@ -13,12 +13,13 @@ use super::{
     pool::{Finished, Tenant, Workers, lock},
     process::JobError,
     protocol::{Job, JobMessage},
+    stored::StoredProgram,
 };
 use crate::sink::Sink;
 
 #[derive(Debug)]
 pub struct Transformer {
-    program: String,
+    program: StoredProgram,
     tenant: Arc<Tenant>,
     crashes: Mutex<Crashes>,
     /// Each is locked during a job, so that an integration uses one worker at a time, and a second for suspect keys.
@@ -42,7 +43,7 @@ pub enum TrialError {
 }
 
 impl Transformer {
-    pub fn new(workers: &Workers, folder: Option<FolderId>, program: String) -> Self {
+    pub fn new(workers: &Workers, folder: Option<FolderId>, program: StoredProgram) -> Self {
         Self {
             program,
             tenant: workers.tenant(folder),
@@ -55,21 +56,13 @@ impl Transformer {
     ///
     /// # Errors
     /// The program could not be run at all.
-    pub async fn try_on(
-        &self,
-        sample: Option<(MessageId, Message)>,
-    ) -> Result<Transformed, TrialError> {
-        Ok(self.trial(sample).await?.transformed)
-    }
-
-    /// As [`Self::try_on`], with warnings.
     pub async fn trial(&self, sample: Option<(MessageId, Message)>) -> Result<Trial, TrialError> {
         let (id, sample) = sample.unzip();
         let message = id
             .zip(sample.as_ref())
             .map(|(id, sample)| job_message(id, sample));
         let job = Job {
-            program: &self.program,
+            program: &self.program.source,
             max_results: 1,
             max_bytes: 1,
             is_stepwise: false,
@@ -125,7 +118,7 @@ impl Transformer {
         let messages = &messages[..count];
         let _lane = self.lanes[usize::from(is_suspect)].lock().await;
         let job = Job {
-            program: &self.program,
+            program: &self.program.source,
             max_results: integration.settings.batch_size.max(1),
             max_bytes: request_bytes as u32,
             is_stepwise: is_suspect || lock(&self.crashes).is_failing(),

@@ -11,7 +11,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mainstay_jq::{Environment, Program};
 use rustix::{
     process::{Resource, Rlimit, getrlimit, setrlimit},
     time::{ClockId, clock_gettime},
@@ -21,6 +20,7 @@ use super::{
     input::InputObject,
     protocol::{EXIT_PANIC, EXIT_TIME_LIMIT, Job, Reply, TIME_LIMIT, WORKER_ARGUMENT},
     results::{self, Warnings},
+    stored::{self, Compiled},
 };
 
 const STACK_BYTES: usize = 16 << 20;
@@ -130,12 +130,11 @@ impl Worker {
                 if programs.len() >= CACHED_PROGRAMS {
                     programs.clear();
                 }
-                let compiled = Program::compile(job.program, Environment::Isolated);
-                programs.insert(job.program.to_owned(), compiled);
+                programs.insert(job.program.to_owned(), stored::compile(job.program));
             }
             let mut out = Vec::with_capacity(frame.len());
             match &programs[job.program] {
-                Ok(program) => self.run_job(program, &job, &mut out)?,
+                Ok(compiled) => self.run_job(compiled, &job, &mut out)?,
                 Err(error) => Reply::Invalid.write(&mut out, shortened(error)),
             }
             STEP.store(0, Ordering::Relaxed);
@@ -144,10 +143,10 @@ impl Worker {
         Ok(())
     }
 
-    fn run_job(&mut self, program: &Program, job: &Job<'_>, out: &mut Vec<u8>) -> io::Result<()> {
+    fn run_job(&mut self, compiled: &Compiled, job: &Job<'_>, out: &mut Vec<u8>) -> io::Result<()> {
         Reply::Compiled.write(out, &[]);
         if job.is_trial {
-            for warning in program.warnings().take(results::MAX_WARNINGS) {
+            for warning in compiled.program.warnings().take(results::MAX_WARNINGS) {
                 Reply::Warning.write(out, shortened(&warning));
             }
         }
@@ -162,7 +161,7 @@ impl Worker {
             records.clear();
             let mut warnings = job.is_trial.then(Warnings::new);
             let transformed = results::transform(
-                program,
+                compiled,
                 *message,
                 &mut object,
                 &mut records,

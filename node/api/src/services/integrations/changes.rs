@@ -125,6 +125,7 @@ pub(super) async fn update(
         } else {
             settings.target = transform::with_program(&stored.settings.target, &after.transform);
         }
+        transform::keep_program(&mut settings.target, &stored.settings.target);
         check_not_partitioned(state, stored, &settings)?;
         let updated = Integration {
             settings,

@@ -8,17 +8,14 @@ use mainstay_core::{
         codec::{PropertyId, QoS, Value, encode_properties},
         topic::TopicName,
     },
-    state::{
-        integrations::{
-            EncodedTarget, Integration, IntegrationRecord, IntegrationSettings, MessageId,
-        },
-        replica::FeatureLevel,
+    state::integrations::{
+        EncodedTarget, Integration, IntegrationRecord, IntegrationSettings, MessageId,
     },
 };
 use mainstay_proto::mainstay::v1::{TransformResult, TryTransformRequest, TryTransformResponse};
 use mainstay_targets::{
     check_result, result_warnings,
-    transform::{self, Transformer, Trial, TrialError},
+    transform::{StoredProgram, Transformer, Trial, TrialError},
 };
 use tonic::Status;
 
@@ -31,8 +28,6 @@ use crate::{
 };
 
 const MAX_WARNINGS: usize = 20;
-/// Words of programs that only 0.6.0 and later compile.
-const SINCE_0_6: [&str; 4] = ["strict", "torfc3339", "typed_keys", "integers"];
 
 /// Refuses a program that does not compile, and returns its warnings. `folder` is the tenant whose turn it takes.
 pub(in crate::services) async fn check(
@@ -40,13 +35,8 @@ pub(in crate::services) async fn check(
     folder: Option<FolderId>,
     program: &str,
 ) -> Result<Vec<String>, Status> {
-    let mut warnings = run(context, folder, program, None).await?.warnings;
-    if context.cluster().newest().level() < FeatureLevel::RELEASE_0_6 {
-        let mut words = program.split(|one: char| !one.is_alphanumeric() && one != '_');
-        warnings.extend(words.find(|word| SINCE_0_6.contains(word)).map(|word| {
-            format!("0.5.0 lacks {word}, so messages wait while such a node runs this program; finalize the upgrade")
-        }));
-    }
+    let program = StoredProgram::new(program);
+    let warnings = run(context, folder, program, None).await?.warnings;
     Ok(Vec::from_iter(
         warnings.iter().map(|text| format!("transform: {text}")),
     ))
@@ -68,10 +58,16 @@ pub(super) async fn try_on_message(
         context.cluster().now(),
         settings,
     ));
+    // A program that an earlier release stored is tried as its integration runs it.
+    let integrations = state.integrations().of_space(&space).iter();
+    let program = integrations
+        .map(|one| StoredProgram::of(&one.settings.target))
+        .find(|stored| stored.text() == asked.transform)
+        .unwrap_or_else(|| StoredProgram::new(&asked.transform));
     let Trial {
         transformed,
         mut warnings,
-    } = run(context, Some(folder), &asked.transform, Some((id, message))).await?;
+    } = run(context, Some(folder), program, Some((id, message))).await?;
     let transformed = transformed.and_then(|results| {
         let check = |result| check_result(asked, space, state.catalog(), result);
         results.iter().try_for_each(check)?;
@@ -107,12 +103,12 @@ pub(in crate::services) async fn results(
     (integration, folder): (&Integration, &FolderId),
     message: Message,
 ) -> Vec<Message> {
-    let program = transform::program(&integration.settings.target);
-    if program.is_empty() {
+    let program = StoredProgram::of(&integration.settings.target);
+    if program.text().is_empty() {
         return vec![message];
     }
     let sample = Some((message.decode(integration).0, message));
-    let trial = run(context, Some(folder.clone()), &program, sample).await;
+    let trial = run(context, Some(folder.clone()), program, sample).await;
     trial
         .ok()
         .and_then(|trial| trial.transformed.ok())
@@ -122,14 +118,10 @@ pub(in crate::services) async fn results(
 async fn run(
     context: &ApiContext,
     folder: Option<FolderId>,
-    program: &str,
+    program: StoredProgram,
     sample: Option<(MessageId, Message)>,
 ) -> Result<Trial, Status> {
-    let transformer = Transformer::new(
-        &context.options().targets.workers(),
-        folder,
-        program.to_owned(),
-    );
+    let transformer = Transformer::new(&context.options().targets.workers(), folder, program);
     Box::pin(transformer.trial(sample))
         .await
         .map_err(|error| match error {

@@ -24,7 +24,7 @@ Examples:
   mainstay integration add db --topic 'meters/#' --postgres postgres://iot@db.example.org/iot --table readings --read-password
   mainstay integration add old --broker home --mqtt mqtts://old.example.org --topic 'commands/#' --inbound-topic 'meters/#'
   mainstay integration add stream --registry sensors --kafka kafka.example.org:9092 --kafka-topic telemetry
-  mainstay integration add hot --topic 'sensors/#' --republish --transform 'strict | select(.payload.temp > 30) | .topic = \"alerts/hot\"'";
+  mainstay integration add hot --topic 'sensors/#' --republish --transform 'select(.payload.temp > 30) | .topic = \"alerts/hot\"'";
 
 #[derive(Debug, Subcommand)]
 pub enum IntegrationCommand {
@@ -68,7 +68,7 @@ Examples:
 The exit code is 1 if the message would become a dead letter.
 
 Examples:
-  mainstay integration try --transform 'strict | .payload |= {celsius: .temp}' --topic sensors/kitchen --payload '{\"temp\": 31}'
+  mainstay integration try --transform '.payload |= {celsius: .temp}' --topic sensors/kitchen --payload '{\"temp\": 31}'
   mainstay integration try --transform-file alert.jq --topic sensors/kitchen --payload-file reading.json
   mainstay integration try --integration influx --topic sensors/kitchen --payload-file reading.json"
     )]
