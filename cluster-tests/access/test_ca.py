@@ -402,7 +402,7 @@ def test_dates_are_checked_unless_the_issuer_ignores_them(broker, ca):
         assert_refused(broker, files, reason)
     trust(broker, ca.file(), *USERS, "--ignore-dates")
     clients = [accepted(broker, files) for files, _ in cases]
-    trust(broker, ca.file(), *USERS)
+    broker.cli("issuer", "set", "factory", "--clear", "ignore-dates")
     assert all(client.wait_closed() for client in clients)
 
 

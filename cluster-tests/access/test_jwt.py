@@ -734,7 +734,7 @@ def test_strict_attributes_keep_a_claim_from_reaching_the_topics_of_another_user
     assert [code(broker, one) for one in reaching] == [BAD_CREDENTIAL] * 2
     wait_for_log(broker, "the attribute site contains /")
     pump = broker.client(login(broker, token(site="berlin")))
-    broker.cli(*command)
+    broker.cli(*command, "--clear", "strict-attributes")
     pump.ping()
     assert code(broker, reaching[0]) == 0
 
@@ -748,7 +748,7 @@ def test_the_issuer_names_the_audience_claim(broker, serve_jwks):
     client = broker.client(login(broker, access))
     assert code(broker, token_of("one", client_id="another")) == code(broker, token_of("one")) == BAD_CREDENTIAL
     wait_for_log(broker, "the claim client_id does not contain")
-    broker.cli("issuer", "set", "login", "--jwks-url", server.url, *FLAGS)
+    broker.cli("issuer", "set", "login", "--clear", "aud-claim")
     assert client.wait_closed() and code(broker, access) == BAD_CREDENTIAL
     error = error_of(broker, secret(SECRET), trust={"audience": "", "audienceClaim": "client_id"})
     assert "spec.jwt.audience_claim: requires audience" in error

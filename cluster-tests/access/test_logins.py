@@ -58,7 +58,9 @@ def route(cluster):
     keys = set()
 
     def set_route(space, *key, anonymous=False, any_login=False):
-        flags = ["--allow-any-login"] if any_login else ["--allow-anonymous"] if anonymous else []
+        flags = ["--allow-any-login"] if any_login else ["--allow-anonymous", "--clear", "allow-any-login"]
+        if not (anonymous or any_login):
+            flags = ["--clear", "allow-anonymous"]
         space.cli("route", "set", *key, *flags)
         keys.add(key)
 

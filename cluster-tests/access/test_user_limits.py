@@ -74,7 +74,7 @@ def test_new_rates_apply_to_open_connections_on_every_node(three_nodes):
         broker.cli("role", "set", "site", "--rule", "allow all #")
         client, reader = broker.client(broker.user("ann", "--role", "site"), node=2), broker.client(broker.own, node=1)
         reader.subscribe("#")
-        for undo in (["role", "set", "site", "--rule", "allow all #"], ["user", "update", "ann", "--role", "readwrite"]):
+        for undo in (["role", "set", "site", "--clear", "bytes-per-second"], ["user", "update", "ann", "--role", "readwrite"]):
             # The first message takes the budget of 1,000 s, and the next would wait 22 s.
             broker.cli("role", "set", "site", "--rule", "allow all #", "--bytes-per-second", "1")
             sent = flood(client, "t", 5, 1000)
