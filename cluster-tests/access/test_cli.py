@@ -64,7 +64,7 @@ def test_concurrent_first_users_share_one_broker_and_print_only_their_passwords(
 
 
 def test_a_route_does_not_select_a_broker_of_another_folder(cluster, broker, tmp_path):
-    (tmp_path / "users.csv").write_text("bob,1234\n")
+    (tmp_path / "users.csv").write_text("name,password\nbob,1234\n")
     commands = [
         ["user", "add", "bob"],
         ["user", "import", tmp_path / "users.csv"],
@@ -158,9 +158,9 @@ def test_import_takes_any_password_and_keeps_existing_permissions(broker, tmp_pa
     for name, password in [("pump 1", "1234"), ("aa:bb:cc", "a;b"), ("old", "new")]:
         broker.client(broker.login(name, password))
     assert broker.cli("user", "get", "old")["roles"] == ["readonly"]
-    file.write_text("good,Secret-1\nbad\n")
+    file.write_text("name,password\ngood,Secret-1\nbad\n")
     code, _, err = broker.run("user", "import", file)
-    assert code == 1 and "users.csv:2:1" in err and "Secret" not in err and len(broker.cli("user", "list")) == 3
+    assert code == 1 and "users.csv:3:1" in err and "Secret" not in err and len(broker.cli("user", "list")) == 3
 
 
 def test_import_replaces_only_the_list_that_is_given(broker, tmp_path):
@@ -170,7 +170,7 @@ def test_import_replaces_only_the_list_that_is_given(broker, tmp_path):
 
     broker.user("old", "--role", "readonly", "--rule", "deny read secret/#")
     file = tmp_path / "users.csv"
-    file.write_text("old,1234\n")
+    file.write_text("name,password\nold,1234\n")
     broker.cli("user", "import", file, "--role", "readwrite")
     assert permissions() == (["readwrite"], ["secret/#"])
     code, _, err = broker.run("user", "import", file, "--rule", "allow read a")
@@ -206,7 +206,7 @@ def test_a_rule_that_matches_no_topic_of_a_registry_is_a_warning(registry, broke
         f"$registries/{registry.id}/config/#", "$monitoring/+/json", "$presence/+", "$presence/+/#", "$devices/+/${attr.kind}",
     ]
     flags = [word for one in idle + matching for word in ("--rule", f"deny all {one}")]
-    (tmp_path / "users.csv").write_text("ann,1234\n")
+    (tmp_path / "users.csv").write_text("name,password\nann,1234\n")
     commands = ["role", "set", "r"], ["user", "add", "bob"], ["user", "update", "bob"], ["user", "import", tmp_path / "users.csv"]
     for command in commands:
         code, _, err = registry.run(*command, *flags)

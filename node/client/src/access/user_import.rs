@@ -19,7 +19,7 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct ImportFlags {
-    /// NAME,PASSWORD lines, a table saved from a spreadsheet, or a Mosquitto password file.
+    /// A CSV file with a header such as name,password, or a Mosquitto password file.
     file: PathBuf,
     #[command(flatten)]
     space: SpaceFlags,
@@ -33,7 +33,7 @@ pub(super) async fn run(session: &Session<'_>, flags: &ImportFlags) -> Result<()
         let file = flags.file.display();
         return Err(Error::refused(
             format!("{file} has no users"),
-            "expected NAME,PASSWORD lines",
+            "expected NAME,PASSWORD lines below the header",
         ));
     }
     let space = flags.space.resolve_or_create(session).await?;
@@ -50,13 +50,11 @@ pub(super) async fn run(session: &Session<'_>, flags: &ImportFlags) -> Result<()
         roles: !flags.permissions.role.is_empty(),
         rules: !flags.permissions.rule.is_empty(),
     };
-    let users = listed.into_iter().map(|(name, passwords)| {
+    let users = listed.into_iter().map(|listed| {
         let mut user = UserSpec {
-            name,
-            passwords,
             roles: flags.permissions.roles_of_new_user(),
             rules: flags.permissions.rule.clone(),
-            ..Default::default()
+            ..listed
         };
         if let Some(existing) = present.get(&user.name) {
             policy.compare(&mut user, existing);

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use mainstay_files::password_hash::PasswordHash;
-use mainstay_proto::mainstay::v1::{NewPassword, new_password::Value};
+use mainstay_proto::mainstay::v1::{NewPassword, UserSpec, new_password::Value};
 
 use super::{
     Error,
@@ -12,12 +12,13 @@ use super::{
 };
 use crate::output::note;
 
-/// Names and their passwords. Problems and notes go to standard error.
-pub(crate) fn read_user_list(path: &Path) -> Result<Vec<(String, Vec<NewPassword>)>, Error> {
-    let (list, findings) = PasswordList::<UserName>::read(path).map_err(|source| Error::File {
-        path: path.to_owned(),
-        source,
-    })?;
+/// The users, with their name, password and whether they are disabled. Problems and notes go to standard error.
+pub(crate) fn read_user_list(path: &Path) -> Result<Vec<UserSpec>, Error> {
+    let (mut list, findings) =
+        PasswordList::<UserName>::read(path).map_err(|source| Error::File {
+            path: path.to_owned(),
+            source,
+        })?;
     let mut report = Report::default();
     for problem in &findings.problems {
         report.problem(problem);
@@ -30,11 +31,15 @@ pub(crate) fn read_user_list(path: &Path) -> Result<Vec<(String, Vec<NewPassword
             count: report.problems,
         });
     }
-    let users = list.into_entries().map(|(UserName(name), passwords)| {
-        let passwords = passwords
+    let disabled = std::mem::take(&mut list.disabled);
+    let users = list.into_entries().map(|(name, passwords)| UserSpec {
+        disabled: disabled.contains(&name),
+        name: name.0,
+        passwords: passwords
             .iter()
-            .map(|(secret, _)| password(secret.reveal()));
-        (name, passwords.collect())
+            .map(|(secret, _)| password(secret.reveal()))
+            .collect(),
+        ..UserSpec::default()
     });
     Ok(users.collect())
 }

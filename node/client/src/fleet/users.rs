@@ -7,9 +7,9 @@ use mainstay_proto::mainstay::v1::{NewPassword, User, UserSpec, new_password::Va
 pub(crate) enum OnConflict {
     /// Any difference is a conflict.
     Refuse,
-    /// The file decides, except for the attributes and whether the user is disabled.
+    /// The file decides, except for the attributes. A disabled user stays disabled.
     Replace,
-    /// Only the passwords change, and the roles and rules where set here.
+    /// Only the passwords change, and the roles and rules where set here. The file can also disable the user.
     Update { roles: bool, rules: bool },
 }
 
@@ -31,7 +31,7 @@ impl OnConflict {
                 false => Comparison::Conflict,
             };
         }
-        user.disabled = existing.disabled;
+        user.disabled |= existing.disabled;
         user.attributes.clone_from(&existing.attributes);
         if let Self::Update { roles, rules } = self {
             user.description.clone_from(&existing.description);

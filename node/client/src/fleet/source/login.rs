@@ -7,12 +7,16 @@ use mainstay_files::code_page;
 
 const MIN_LENGTH: usize = 14;
 const MIN_CLASSES: usize = 3;
+/// An MD5 digest in base64.
+const MIN_HASH_LENGTH: usize = 24;
 /// Characters that nobody sees: of no width, and marks of direction. Those that join emoji and Persian letters are none.
 const INVISIBLE: [char; 8] = [
     '\u{ad}', '\u{200b}', '\u{200e}', '\u{200f}', '\u{202a}', '\u{202c}', '\u{2060}', '\u{feff}',
 ];
 /// What people and programs put around a text, in any language.
 const QUOTES: &str = "\"'`´“”„‟«»‘’‚‹›";
+/// What exports write in place of a password that is unset.
+const NO_VALUE: [&str; 4] = ["null", "\\n", "none", "n/a"];
 /// Accents that stand as characters of their own behind their letter.
 pub(super) const ACCENTS: std::ops::RangeInclusive<char> = '\u{300}'..='\u{36f}';
 
@@ -65,6 +69,13 @@ pub(super) fn password(text: &str, id: &str, is_meant: bool) -> Result<String, S
              password, else enter it again, and save the file as UTF-8"
         ));
     }
+    let is_masked = text.chars().all(|c| "*•!-".contains(c));
+    if (is_masked || NO_VALUE.iter().any(|word| text.eq_ignore_ascii_case(word))) && !is_meant {
+        return Err(format!(
+            "the password is a placeholder for one that is unset, hidden or locked; {ELSE} it is the password, else \
+             remove the line"
+        ));
+    }
     Ok(text)
 }
 
@@ -83,6 +94,11 @@ pub(super) fn id(text: &str) -> Result<ResourceId, String> {
     // No two IDs differ in capitals alone, and programs put them at the beginning of a cell.
     let parsed = text.to_ascii_lowercase().parse();
     parsed.map_err(|error: BadResourceId| error.to_string())
+}
+
+pub(super) fn is_id(cell: &[u8]) -> bool {
+    let text = std::str::from_utf8(cell).unwrap_or_default();
+    unwrapped(text).parse::<ResourceId>().is_ok()
 }
 
 /// Such as `1.23457E+19`, of which the rest of the digits is lost.
@@ -149,11 +165,45 @@ pub(crate) fn is_strong_password(password: &str) -> bool {
     password.chars().count() >= MIN_LENGTH && classes >= MIN_CLASSES
 }
 
-/// Whether a text has the form of a hash of `mosquitto_passwd`, even a damaged one.
-pub(super) fn is_hash(text: &[u8]) -> bool {
-    let prefixes: [&[u8]; 3] = [b"$6$", b"$7$", b"$argon2id$"];
-    prefixes.iter().any(|prefix| {
-        text.strip_prefix(*prefix)
-            .is_some_and(|rest| rest.contains(&b'$'))
-    })
+/// Whether a text begins as `$SCHEME$`, like the hashes of crypt(3), `mosquitto_passwd` and `htpasswd`, even damaged ones.
+pub(super) fn is_crypt_hash(text: &[u8]) -> bool {
+    let is_scheme = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'-';
+    let mut parts = text.split(|byte| *byte == b'$');
+    matches!(
+        (parts.next(), parts.next(), parts.next()),
+        (Some([]), Some(scheme @ [_, ..]), Some(_)) if scheme.iter().all(is_scheme)
+    )
+}
+
+/// Whether a text has the form in which some database or broker stores hashes. A random password can have it too.
+pub(super) fn resembles_hash(text: &str) -> bool {
+    const SCHEMES: [&str; 7] = [
+        "pbkdf2", "scram", "scrypt", "bcrypt", "argon2", "sha", "md5",
+    ];
+    let text = text.to_ascii_lowercase();
+    // LDAP and Spring write `{SSHA}…`; Django and mosquitto-go-auth `pbkdf2_sha256$…` and `PBKDF2$…`.
+    let is_labelled = text
+        .strip_prefix('{')
+        .and_then(|rest| rest.split_once('}'))
+        .is_some_and(|(scheme, _)| {
+            scheme
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+        });
+    let is_named =
+        SCHEMES.iter().any(|scheme| text.starts_with(scheme)) && text.matches('$').count() >= 2;
+    // The lengths are those of MD5, SHA-1 and SHA-2. MySQL and PostgreSQL add a prefix.
+    let digest = ["*", "md5", "0x", "\\x"]
+        .iter()
+        .find_map(|prefix| text.strip_prefix(prefix))
+        .unwrap_or(&text);
+    let is_hex = [32, 40, 56, 64, 96, 128].contains(&digest.len())
+        && digest.chars().all(|c| c.is_ascii_hexdigit());
+    let is_base64 = [24, 28, 44, 88].contains(&text.len())
+        && text.ends_with('=')
+        && text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "+/=".contains(c));
+    text.len() >= MIN_HASH_LENGTH
+        && (is_crypt_hash(text.as_bytes()) || is_labelled || is_named || is_hex || is_base64)
 }

@@ -1,31 +1,26 @@
 //! Whom the passwords of a list belong to: a resource with an ID, or a user with a name.
 
 use mainstay_core::{ids::ResourceId, limits::LOGIN_NAME_BYTES};
-use mainstay_files::password_hash::PasswordHash;
+use mainstay_files::password_hash::{self, PasswordHash};
 
-use super::{
-    columns::{self, Columns},
-    login,
-    table::BadRow,
-};
+use super::{layout::FOREIGN_HASHES, login, table::Row};
 
-pub(in crate::fleet) trait Owner: Ord + Sized {
+pub(in crate::fleet) trait Owner: Clone + Ord {
     /// In messages: `ID`, and `an ID`.
     const NOUN: &str;
     const A_NOUN: &str;
+    const HEADER: &str;
+    /// The normalized names of its column, in order of preference.
+    const COLUMN_NAMES: &[&str];
+    /// A list can disable a user, and gives it one password. A resource stays as exported, and can have several.
+    const IS_USER: bool;
 
     fn parse(cell: &str) -> Result<Self, String>;
 
-    /// Of a cell that has the form of a password hash.
     fn check_hash(hash: &str) -> Result<(), String>;
 
-    fn separator(text: &[u8], declared: Option<u8>) -> Result<u8, BadRow>;
-
-    fn columns(
-        text: &[u8],
-        separator: u8,
-        read: impl Fn(&[u8]) -> String,
-    ) -> Result<Columns, BadRow>;
+    /// The column with a resource ID, by which a list without a header is recognized.
+    fn id_column(first: &Row) -> Option<usize>;
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,6 +29,17 @@ pub(in crate::fleet) struct UserName(pub(in crate::fleet) String);
 impl Owner for ResourceId {
     const NOUN: &str = "ID";
     const A_NOUN: &str = "an ID";
+    const HEADER: &str = "id,password";
+    const COLUMN_NAMES: &[&str] = &[
+        "deviceid",
+        "id",
+        "идентификатор",
+        "username",
+        "login",
+        "user",
+        "логин",
+    ];
+    const IS_USER: bool = false;
 
     fn parse(cell: &str) -> Result<Self, String> {
         login::id(cell)
@@ -45,22 +51,29 @@ impl Owner for ResourceId {
             .to_owned())
     }
 
-    fn separator(text: &[u8], declared: Option<u8>) -> Result<u8, BadRow> {
-        Ok(columns::separator(text, declared))
-    }
-
-    fn columns(
-        text: &[u8],
-        separator: u8,
-        read: impl Fn(&[u8]) -> String,
-    ) -> Result<Columns, BadRow> {
-        Columns::find(text, separator, read)
+    fn id_column(first: &Row) -> Option<usize> {
+        (0..2).find(|column| login::is_id(&first.cells[*column].text))
     }
 }
 
 impl Owner for UserName {
     const NOUN: &str = "name";
     const A_NOUN: &str = "a name";
+    const HEADER: &str = "name,password";
+    const COLUMN_NAMES: &[&str] = &[
+        "username",
+        "mqttusername",
+        "loginname",
+        "login",
+        "логин",
+        "имяпользователя",
+        "user",
+        "name",
+        "userid",
+        "id",
+        "deviceid",
+    ];
+    const IS_USER: bool = true;
 
     fn parse(cell: &str) -> Result<Self, String> {
         let name = login::unwrapped(cell);
@@ -84,20 +97,17 @@ impl Owner for UserName {
     }
 
     fn check_hash(hash: &str) -> Result<(), String> {
-        PasswordHash::parse(hash)
-            .map(drop)
-            .map_err(|error| error.to_string())
+        match PasswordHash::parse(hash) {
+            Ok(_) => Ok(()),
+            Err(password_hash::Error::Unsupported) => {
+                Err(format!("not a supported password hash; {FOREIGN_HASHES}"))
+            }
+            Err(error) => Err(format!("{error}; {FOREIGN_HASHES}")),
+        }
     }
 
-    fn separator(text: &[u8], declared: Option<u8>) -> Result<u8, BadRow> {
-        declared.map_or_else(|| columns::separator_of_names(text), Ok)
-    }
-
-    fn columns(
-        text: &[u8],
-        separator: u8,
-        read: impl Fn(&[u8]) -> String,
-    ) -> Result<Columns, BadRow> {
-        Columns::of_names(text, separator, read)
+    /// An ID in the second column may be the password of a user.
+    fn id_column(first: &Row) -> Option<usize> {
+        login::is_id(&first.cells[0].text).then_some(0)
     }
 }

@@ -1,19 +1,26 @@
 //! Known passwords: a table of IDs or user names and passwords, as people and spreadsheets save it.
 //!
 //! All forms give the logins of a clean list. Where a file can mean two things, a message names the line and the cause.
-//! No message shows a field of this file, not even an ID: where columns are swapped it is a password.
+//! No message shows a field below the header, not even an ID: where columns are swapped it is a password.
 
-use std::{borrow::Cow, collections::BTreeMap, fs, io, path::Path, sync::Arc};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    path::Path,
+    sync::Arc,
+};
 
 use mainstay_core::ids::ResourceId;
 use mainstay_files::{
     code_page::{self, CodePage},
+    password_hash::{self, PasswordHash},
     text,
 };
 
 use super::{
     MAX_PROBLEMS, Position, Problem,
-    columns::{self, Columns},
+    layout::{self, Content, FOREIGN_HASHES, Layout},
     login,
     owner::Owner,
     table::{self, BadRow, Cell, Row, Table, is_blank},
@@ -38,12 +45,14 @@ pub(in crate::fleet) type Passwords = PasswordList<ResourceId>;
 #[derive(Clone, Debug)]
 pub(in crate::fleet) struct PasswordList<O> {
     of: BTreeMap<O, Vec<(Secret, Position)>>,
+    pub(in crate::fleet) disabled: BTreeSet<O>,
 }
 
 impl<O> Default for PasswordList<O> {
     fn default() -> Self {
         Self {
             of: BTreeMap::new(),
+            disabled: BTreeSet::new(),
         }
     }
 }
@@ -109,46 +118,39 @@ impl<O: Owner> PasswordList<O> {
             }
         };
         let (text, declared) = plain(&text);
-        let bad = |BadRow { line, column, why }| Problem::new(at(&file, line, column), why);
-        let declared = declared.or_else(|| is_mosquitto_file(&text).then_some(b':'));
-        let layout = O::separator(&text, declared).and_then(|separator| {
-            let text = table::without_spaces_before_quotes(&text, separator);
-            let columns = O::columns(&text, separator, |cell| letters.read_lossy(cell))?;
-            Ok((separator, text, columns))
-        });
-        let (separator, text, columns) = match layout {
+        let layout = match Layout::find::<O>(&text, declared, |cell| letters.read_lossy(cell)) {
             Ok(layout) => layout,
-            Err(row) => {
-                told.problems.push(bad(row));
+            Err((line, why)) => {
+                told.problems.push(Problem::new(at(&file, line, 1), why));
                 return (passwords, told);
             }
         };
-        if let Some(line) = columns.unknown_header {
-            let note = format!("{name}:{line}: the line was treated as the header");
-            told.notes.push(note);
+        if !layout.ignored.is_empty() {
+            let ignored = layout.ignored.join(", ");
+            told.notes.push(format!("{name}: ignored {ignored}"));
         }
+        let text = table::without_spaces_before_quotes(&text, layout.separator);
         let reader = RowReader {
-            columns: &columns,
+            layout: &layout,
             letters: &letters,
-            separator,
         };
         let mut spaced = Vec::new();
         let mut guessed = false;
-        for row in Table::new(&text, separator) {
+        for row in Table::new(&text, layout.separator) {
             if told.problems.len() > MAX_PROBLEMS {
                 break;
             }
             let row = match row {
-                Ok(row) if row.line < columns.from || columns.is_header(&row) => continue,
+                Ok(row) if row.line < layout.first_line => continue,
                 Ok(row) => row,
-                Err(row) if row.line < columns.from => continue,
-                Err(row) => {
-                    told.problems.push(bad(row));
+                Err(BadRow { line, column, why }) => {
+                    told.problems
+                        .push(Problem::new(at(&file, line, column), why));
                     continue;
                 }
             };
-            let (id, password) = match reader.read::<O>(&row) {
-                Ok(Some(read)) => read,
+            let login = match reader.read::<O>(&row) {
+                Ok(Some(login)) => login,
                 Ok(None) => continue,
                 Err((column, why)) => {
                     let place = at(&file, row.line, column);
@@ -156,23 +158,12 @@ impl<O: Owner> PasswordList<O> {
                     continue;
                 }
             };
-            guessed |= !password.is_ascii() || !row.cells[columns.id].text.is_ascii();
-            if password.trim() != password {
+            guessed |= !login.password.is_ascii() || !row.cells[layout.name].text.is_ascii();
+            if login.password.trim() != login.password {
                 spaced.push(row.line);
             }
-            let entry = passwords.of.entry(id).or_default();
-            let place = at(&file, row.line, 1);
-            match entry.iter().find(|(known, _)| known.reveal() == password) {
-                Some((_, before)) => told.problems.push(Problem::new(
-                    place,
-                    format!(
-                        "the same {} and password as in line {}",
-                        O::NOUN,
-                        before.line
-                    ),
-                )),
-                None => entry.push((password.into(), place)),
-            }
+            told.problems
+                .extend(passwords.add(login, at(&file, row.line, 1)).err());
         }
         if passwords.of.is_empty() && told.problems.is_empty() {
             told.notes
@@ -186,9 +177,9 @@ impl<O: Owner> PasswordList<O> {
                 page.name()
             ));
         }
-        if columns.is_padded != (false, false) {
+        if layout.is_padded {
             told.notes.push(format!(
-                "{name}: the spaces beside all passwords were removed; quote a password that has them"
+                "{name}: as in the header, the space after a separator is not part of the password"
             ));
         }
         if let Some(first) = spaced.first() {
@@ -198,6 +189,35 @@ impl<O: Owner> PasswordList<O> {
             ));
         }
         (passwords, told)
+    }
+
+    fn add(&mut self, login: Login<O>, place: Position) -> Result<(), Problem> {
+        if login.is_disabled {
+            self.disabled.insert(login.owner.clone());
+        }
+        let known = self.of.entry(login.owner).or_default();
+        let why = match (
+            known.iter().find(|(one, _)| one.reveal() == login.password),
+            known.first(),
+        ) {
+            (Some((_, before)), _) => format!(
+                "the same {} and password as in line {}",
+                O::NOUN,
+                before.line
+            ),
+            // One of the two may have been replaced.
+            (None, Some((_, before))) if O::IS_USER => {
+                format!(
+                    "line {} has another password for this name; keep one of them",
+                    before.line
+                )
+            }
+            (None, _) => {
+                known.push((login.password.into(), place));
+                return Ok(());
+            }
+        };
+        Err(Problem::new(place, why))
     }
 
     /// Those of a principal; they are gone from here then.
@@ -218,16 +238,6 @@ impl<O: Owner> PasswordList<O> {
     pub(super) fn left(&self) -> impl Iterator<Item = &Position> {
         self.of.values().flatten().map(|(_, at)| at)
     }
-}
-
-/// Whether a line is `NAME:HASH`. An Argon2 hash contains commas, which would be taken for separators.
-fn is_mosquitto_file(text: &[u8]) -> bool {
-    let mut lines = text.split(|byte| *byte == b'\n');
-    lines.any(|line| {
-        line.split(|byte| *byte == b':')
-            .nth(1)
-            .is_some_and(login::is_hash)
-    })
 }
 
 /// A place; both count from 1.
@@ -303,71 +313,144 @@ impl Letters {
     }
 }
 
-/// Reads rows whose columns are known.
+/// One line of a list.
+struct Login<O> {
+    owner: O,
+    /// Plain text or a supported hash.
+    password: String,
+    is_disabled: bool,
+}
+
 struct RowReader<'a> {
-    columns: &'a Columns,
+    layout: &'a Layout,
     letters: &'a Letters,
-    separator: u8,
 }
 
 impl RowReader<'_> {
-    /// ID and password; `None` of a comment, else the column of what is wrong.
-    fn read<O: Owner>(&self, row: &Row) -> Result<Option<(O, String)>, (usize, String)> {
-        let Columns {
-            id,
-            password,
-            count,
-            named,
-            ..
-        } = *self.columns;
-        if id == 0 && row.cells[0].text.starts_with(b"#") {
+    /// `None` for a comment or a repeated header. An error has the column in the line.
+    fn read<O: Owner>(&self, row: &Row) -> Result<Option<Login<O>>, (usize, String)> {
+        let layout = self.layout;
+        let names = layout::column_names(row, |cell| self.letters.read_lossy(cell));
+        if names == layout.header || row.is_comment() && (layout.name == 0 || row.width() == 1) {
             return Ok(None);
         }
-        let (Some(id), Some(password)) = (row.cells.get(id), row.cells.get(password)) else {
-            let why = "and a password with a comma, a semicolon or a tab between them";
-            return Err((1, format!("expected {} {why}", O::A_NOUN)));
+        self.check_shape::<O>(row, &names)?;
+        let (name, password) = (&row.cells[layout.name], &row.cells[layout.password]);
+        let text = self
+            .secret::<O>(name, password)
+            .map_err(|why| (password.column, why))?;
+        let owner = self.owner(name).map_err(|why| (name.column, why))?;
+        let is_disabled = match layout.switch {
+            Some((index, disabling)) => {
+                let cell = &row.cells[index];
+                boolean(cell).ok_or_else(|| (cell.column, "expected true or false".to_owned()))?
+                    == disabling
+            }
+            None => false,
         };
-        if login::is_hash(&password.text) {
-            let hash = String::from_utf8_lossy(&password.text);
-            O::check_hash(hash.trim_end()).map_err(|why| (password.column, why))?;
-        }
-        let owner = self.letters.read(&id.text);
-        let owner =
-            owner.map_err(|_| format!("the {} is not UTF-8; save the file as UTF-8", O::NOUN));
-        let principal = owner
-            .and_then(|owner| O::parse(&owner))
-            .map_err(|why| (id.column, why))?;
-        if row.cells.len() > count || columns::filled(row) > named {
-            let sign = match self.separator {
-                b',' => "comma",
-                b';' => "semicolon",
-                b'\t' => "tab",
-                _ => "separator",
-            };
+        if is_disabled && !O::IS_USER {
             return Err((
-                password.column,
-                format!("a password with a {sign} must be quoted"),
+                1,
+                "the login is disabled, and must get no password; remove the line".to_owned(),
             ));
         }
-        let text = self
-            .password(id, password)
-            .map_err(|why| (password.column, why))?;
-        login::check_password(&text).map_err(|why| (password.column, why))?;
-        Ok(Some((principal, text)))
+        Ok(Some(Login {
+            owner,
+            password: text,
+            is_disabled,
+        }))
+    }
+
+    /// Refuses a row that may be something else than a login, or whose cells may have shifted.
+    fn check_shape<O: Owner>(&self, row: &Row, names: &[String]) -> Result<(), (usize, String)> {
+        let layout = self.layout;
+        let separator = match layout.separator {
+            b',' => "comma",
+            b';' => "semicolon",
+            b'\t' => "tab",
+            b':' => "colon",
+            _ => "separator",
+        };
+        if row.cells.len() < layout.width {
+            let (width, noun) = (layout.width, O::A_NOUN);
+            return Err((
+                1,
+                format!(
+                    "expected {width} columns with {noun} and a password, separated by a {separator}"
+                ),
+            ));
+        }
+        let password = &row.cells[layout.password];
+        if row.width() > layout.width || row.cells.len() > layout.cells {
+            let why = format!(
+                "a password with a {separator} must be quoted, and further columns need a header that names them"
+            );
+            return Err((password.column, why));
+        }
+        let why = if row.is_comment() && !row.cells[0].is_quoted {
+            "the line may be a comment; remove it, or put its first cell into double quotes"
+        } else if layout::login_columns::<O>(names).is_some()
+            && !is_meant(&row.cells[layout.name], password)
+        {
+            "the line may be another header; remove it, or put its password alone into double quotes"
+        } else {
+            return Ok(());
+        };
+        Err((1, why.to_owned()))
+    }
+
+    fn owner<O: Owner>(&self, cell: &Cell) -> Result<O, String> {
+        let text = self.letters.read(&cell.text);
+        let text =
+            text.map_err(|_| format!("the {} is not UTF-8; save the file as UTF-8", O::NOUN))?;
+        let owner = O::parse(&text)?;
+        let layout = self.layout;
+        if O::IS_USER
+            && layout.header.is_empty()
+            && layout.content != Content::Hashes
+            && !login::is_id(&cell.text)
+        {
+            return Err(format!(
+                "a list of names needs a header, such as {}",
+                O::HEADER
+            ));
+        }
+        Ok(owner)
+    }
+
+    /// The password, or its hash.
+    fn secret<O: Owner>(&self, name: &Cell, cell: &Cell) -> Result<String, String> {
+        let content = self.layout.content;
+        let written = String::from_utf8_lossy(cell.text.trim_ascii());
+        let is_hash = match (content, PasswordHash::parse(&written)) {
+            (Content::Hashes, _) | (_, Ok(_)) => true,
+            (Content::Passwords, Err(error)) => error != password_hash::Error::Unsupported,
+            (Content::PlainPasswords, Err(_)) => false,
+        };
+        if is_hash {
+            O::check_hash(&written)?;
+            return Ok(written.into_owned());
+        }
+        let text = self.password(name, cell)?;
+        if content == Content::Passwords && login::resembles_hash(&text) {
+            return Err(format!(
+                "the password looks like a hash; if it is none, name its column plain_password. Otherwise, {}",
+                if O::IS_USER {
+                    FOREIGN_HASHES
+                } else {
+                    "remove the line"
+                }
+            ));
+        }
+        login::check_password(&text)?;
+        Ok(text)
     }
 
     fn password(&self, id: &Cell, cell: &Cell) -> Result<String, String> {
         let mut text = self.letters.read(&cell.text)?;
-        // Quotes that are around each cell come from a program, and say nothing.
-        let is_meant = cell.is_quoted && !id.is_quoted;
-        if !cell.is_quoted {
-            let (before, behind) = self.columns.is_padded;
-            if before {
-                text = text.trim_start().to_owned();
-            }
-            if behind {
-                text = text.trim_end().to_owned();
-            }
+        let is_meant = is_meant(id, cell);
+        if self.layout.is_padded && !cell.is_quoted && text.starts_with(' ') {
+            text.remove(0);
         }
         if is_blank(text.as_bytes()) {
             return Ok(String::new());
@@ -380,5 +463,18 @@ impl RowReader<'_> {
             );
         }
         login::password(&text, &self.letters.read_lossy(&id.text), is_meant)
+    }
+}
+
+/// Whether quotes mark the password as literal. Quotes around every cell come from a program, and say nothing.
+fn is_meant(name: &Cell, password: &Cell) -> bool {
+    password.is_quoted && !name.is_quoted
+}
+
+fn boolean(cell: &Cell) -> Option<bool> {
+    match &cell.text.trim_ascii().to_ascii_lowercase()[..] {
+        b"true" | b"t" | b"yes" | b"y" | b"1" => Some(true),
+        b"false" | b"f" | b"no" | b"n" | b"0" => Some(false),
+        _ => None,
     }
 }

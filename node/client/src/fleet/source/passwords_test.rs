@@ -71,7 +71,6 @@ fn tables_of_other_forms_are_read() {
         format!("{ID};Some-Passw0rd-77;;;"),
         // Headers in other words.
         format!("Идентификатор;Пароль\n{ID};Some-Passw0rd-77"),
-        format!("Gerät;Geheimnis\n{ID};Some-Passw0rd-77"),
         format!("No,Device ID,MQTT password,Note\n1,{ID},Some-Passw0rd-77,\"two\nlines\""),
         format!("username,id,password\n{ID},{ID},Some-Passw0rd-77"),
         format!("registry_id,device_id,password\n{OTHER},{ID},Some-Passw0rd-77"),
@@ -86,13 +85,7 @@ fn tables_of_other_forms_are_read() {
         // A title that is also the name of a column.
         format!("Пароли\n{ID};Some-Passw0rd-77"),
         format!("Passwords\n{ID},Some-Passw0rd-77"),
-        // Further columns of passwords that say nothing else.
-        format!("id;password;new password\n{ID};Some-Passw0rd-77;"),
-        format!("id;old password;password\n{ID};;Some-Passw0rd-77"),
-        format!("id;password;password again\n{ID};Some-Passw0rd-77;Some-Passw0rd-77"),
         format!("id,password\nA{},Some-Passw0rd-77", &ID[1..]),
-        // The line of another separator in one cell.
-        format!("id,password\n\"{ID},\"\"Some-Passw0rd-77\"\"\""),
         format!("# from the workshop\n{ID},Some-Passw0rd-77\n# {OTHER},Some-Passw0rd-77"),
     ] {
         assert_eq!(read(&text), ["Some-Passw0rd-77"], "{text}");
@@ -164,7 +157,8 @@ fn every_encoding_of_ordinary_machines_is_read() {
     ]
     .concat();
     let (mut passwords, told) = Passwords::parse("p.csv", &text);
-    assert!(told.problems.is_empty() && told.notes.is_empty());
+    assert!(told.problems.is_empty());
+    assert_eq!(told.notes, ["p.csv: ignored the column \"name\""]);
     assert_eq!(passwords.take(ID.parse().unwrap()).len(), 1);
 }
 
@@ -194,15 +188,19 @@ fn ambiguous_files_are_refused_by_line_and_cause() {
         ),
         (
             format!("{ID},pump,Some-Passw0rd-77"),
-            "p.csv:1:1: there are more than two columns",
+            "p.csv:1:22: a password with a comma must be quoted",
         ),
         (
             format!("id,password,Пароль\n{ID},Some-Passw0rd-77,Some-Passw0rd-78"),
-            "p.csv:1:1: two columns are named as passwords",
+            "p.csv:1:1: the column \"Пароль\" may also contain passwords",
         ),
         (
-            format!("id,username,password\n{ID},{OTHER},Some-Passw0rd-77"),
-            "p.csv:2:1: two columns hold IDs",
+            format!("Gerät;Geheimnis\n{ID};Some-Passw0rd-77"),
+            "p.csv:1:1: expected a header, such as id,password",
+        ),
+        (
+            format!("id,password,enabled\n{ID},Some-Passw0rd-77,false"),
+            "p.csv:2:1: the login is disabled",
         ),
         (
             format!("{ID},Some-Passw0rd-\u{200b}77"),
@@ -257,24 +255,8 @@ fn ambiguous_files_are_refused_by_line_and_cause() {
             "p.csv:1:22: the password begins with an apostrophe",
         ),
         (
-            format!("id;пароль;новый пароль\n{ID};Some-Passw0rd-77;Some-Passw0rd-78"),
-            "p.csv:1:1: two columns are named as passwords",
-        ),
-        (
-            format!("id,password,password (new)\n{ID},Some-Passw0rd-77,Some-Passw0rd-78"),
-            "p.csv:1:1: two columns are named as passwords",
-        ),
-        (
             format!("id;password;pwd2\n{ID};Some-Passw0rd-77;Some-Passw0rd-78"),
-            "p.csv:1:1: two columns are named as passwords",
-        ),
-        // Only the last of many rows has a second password.
-        (
-            format!(
-                "id;pass;new pass\n{}{ID};Some-Passw0rd-77;Some-Passw0rd-78",
-                format!("{OTHER};Some-Passw0rd-77;\n").repeat(2_000)
-            ),
-            "p.csv:1:1: two columns are named as passwords",
+            "p.csv:1:1: the column \"pwd2\" may also contain passwords",
         ),
         ("PK\u{3}\u{4}".to_owned(), "p.csv: the file is a workbook"),
     ] {
@@ -291,7 +273,9 @@ fn ambiguous_files_are_refused_by_line_and_cause() {
     let problems = texts(&told.problems);
     assert_eq!(
         problems,
-        ["p.csv:2:22: a password with a semicolon must be quoted"]
+        [
+            "p.csv:2:22: a password with a semicolon must be quoted, and further columns need a header that names them"
+        ]
     );
     let (_, told) = Passwords::parse("p.csv", b"id,password\n");
     assert_eq!(told.notes, ["p.csv: there is no password in the file"]);
@@ -322,9 +306,9 @@ fn wrong_lines_are_named_by_line_and_column() {
     );
     let expected = [
         "p.csv:5:1: expected an ID of 20 characters from a-z and 0-9",
-        "p.csv:8:22: a password with a comma must be quoted",
+        "p.csv:8:22: a password with a comma must be quoted, and further columns need a header that names them",
         "p.csv:9:22: the quote does not end on this line",
-        "p.csv:10:1: expected an ID and a password with a comma, a semicolon or a tab between them",
+        "p.csv:10:1: expected 2 columns with an ID and a password, separated by a comma",
         "p.csv:11:1: the same ID and password as in line 2",
         "p.csv:12:22: the password is missing",
     ];
@@ -407,16 +391,22 @@ fn users(text: &str) -> (Vec<String>, Vec<String>) {
 #[test]
 fn lists_of_user_names_are_read() {
     for (text, expected) in [
-        ("Pump 1,1234", "Pump 1=1234"),
-        ("pump:1234", "pump=1234"),
-        ("# a comment, too\npump;1234;;", "pump=1234"),
+        ("login,password\nPump 1,1234", "Pump 1=1234"),
+        ("name:password\npump:1234", "pump=1234"),
+        ("# a comment, too\nuser;pwd;;\npump;1234;;", "pump=1234"),
+        ("#,name,password\n1,pump,1234", "pump=1234"),
+        ("name, password\npump, 1234", "pump=1234"),
+        ("are00000000000000001;1234", "are00000000000000001=1234"),
         ("Users\nPassword\tName\n1234\tpump", "pump=1234"),
         (
             "id,name,username,MQTT password\n1,Pump,pump,1234",
             "pump=1234",
         ),
         ("name,password\naa:bb:cc,12;34", "aa:bb:cc=12;34"),
-        ("user,password123", "user=password123"),
+        (
+            "name,password\nuser,\"password\"\nName,Password",
+            "user=password",
+        ),
     ] {
         assert_eq!(users(text), (vec![expected.to_owned()], vec![]), "{text}");
     }
@@ -426,23 +416,29 @@ fn lists_of_user_names_are_read() {
 fn ambiguous_lists_of_user_names_are_refused() {
     for (text, expected) in [
         (
-            "pump:12,34",
-            "u.csv:1:1: more than one character could separate",
+            "pump,1234",
+            "u.csv:1:1: expected a header, such as name,password",
+        ),
+        ("Device,Password\npump,1234", "u.csv:1:1: expected a header"),
+        (
+            "name,password\npump,hall,1234",
+            "u.csv:2:6: a password with a comma",
         ),
         (
-            "Device,Password\npump,1234",
-            "u.csv:1:1: this line may be a header",
+            "name,password\nKu\u{308}che,1234",
+            "u.csv:2:1: the name has a combining accent",
         ),
-        ("pump,hall,1234", "u.csv:1:6: a password with a comma"),
         (
-            "Ku\u{308}che,1234",
-            "u.csv:1:1: the name has a combining accent",
+            "name,password\n,\"12,34\"",
+            "u.csv:2:1: the name is missing",
         ),
-        ("a,1234\n,\"12,34\"", "u.csv:2:1: the name is missing"),
-        ("a,1234\n,1234", "u.csv:2:1: the name is missing"),
         (
-            "8.61234E+14,1234",
-            "u.csv:1:1: a spreadsheet has rounded the name",
+            "name,password\n8.61234E+14,1234",
+            "u.csv:2:1: a spreadsheet has rounded the name",
+        ),
+        (
+            "name,password\npump,$7$101$cut",
+            "u.csv:2:6: malformed password hash",
         ),
         ("pump:$7$101$cut", "u.csv:1:6: malformed password hash"),
     ] {
@@ -476,6 +472,7 @@ fn a_mosquitto_hash_is_not_taken_for_a_password() {
 
 #[test]
 fn reading_stops_when_every_line_is_a_problem() {
-    let (_, told) = Passwords::parse("p.csv", "a,b\n".repeat(100_000).as_bytes());
+    let text = format!("id,password\n{}", "a,b\n".repeat(100_000));
+    let (_, told) = Passwords::parse("p.csv", text.as_bytes());
     assert_eq!(told.problems.len(), super::MAX_PROBLEMS + 1);
 }

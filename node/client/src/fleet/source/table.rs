@@ -32,15 +32,27 @@ impl std::fmt::Debug for Cell {
 
 /// One row that is not empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Row {
+pub(in crate::fleet) struct Row {
     /// Where it begins, from 1.
     pub(super) line: usize,
     pub(super) cells: Vec<Cell>,
 }
 
+impl Row {
+    /// The number of cells, without empty ones at the end.
+    pub(super) fn width(&self) -> usize {
+        let last = self.cells.iter().rposition(|cell| !is_blank(&cell.text));
+        last.map_or(0, |last| last + 1)
+    }
+
+    pub(super) fn is_comment(&self) -> bool {
+        self.cells[0].text.starts_with(b"#")
+    }
+}
+
 /// A row whose quotes do not fit, or that is too large.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::fleet) struct BadRow {
+pub(super) struct BadRow {
     pub(super) line: usize,
     pub(super) column: usize,
     pub(super) why: &'static str,
@@ -113,7 +125,6 @@ impl Iterator for Table<'_> {
                 Ok(cells) => {
                     self.line = line + written.iter().filter(|byte| **byte == b'\n').count();
                     if cells.iter().any(|cell| !is_blank(&cell.text)) {
-                        let cells = line_in_one_cell(&cells).unwrap_or(cells);
                         return Some(Ok(Row { line, cells }));
                     }
                 }
@@ -213,24 +224,6 @@ fn misquoted(text: &[u8]) -> &'static str {
     }
 }
 
-/// The cells of a line that a spreadsheet took for one cell, since it expected another separator: it has put the whole
-/// line into quotes.
-fn line_in_one_cell(cells: &[Cell]) -> Option<Vec<Cell>> {
-    let mut filled = cells.iter().filter(|cell| !is_blank(&cell.text));
-    let (Some(only), None) = (filled.next(), filled.next()) else {
-        return None;
-    };
-    // In a later column it is a password with a comma, whose name is missing.
-    let is_line = only.column == 1 && only.is_quoted;
-    if !is_line || !only.text.contains(&b',') || only.text.contains(&b'\n') {
-        return None;
-    }
-    let mut record = ByteRecord::new();
-    let is_read = reader(&only.text, b',').read_byte_record(&mut record);
-    let inner = is_read.is_ok_and(|is_read| is_read);
-    inner.then(|| self::cells(&record, &only.text, b',').ok())?
-}
-
 /// The text without spaces between a separator and the quote behind it: the library takes them, and the quotes, for a
 /// part of the cell.
 pub(super) fn without_spaces_before_quotes(text: &[u8], separator: u8) -> Vec<u8> {
@@ -309,12 +302,11 @@ mod tests {
     }
 
     #[test]
-    fn quotes_of_people_and_of_spreadsheets_are_read() {
+    fn spaces_around_quotes_are_ignored() {
         assert_eq!(
             rows("a, \"b, \"\", c\" ,d", b','),
             [row(1, &["a", "b, \", c", "d"])]
         );
-        assert_eq!(rows("\"a,\"\"b, c\"\"\";", b';'), [row(1, &["a", "b, c"])]);
     }
 
     #[test]
