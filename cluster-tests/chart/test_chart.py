@@ -346,6 +346,7 @@ def test_every_listener_has_a_port_in_pod_service_and_policy():
     assert {name: int(one["addresses"][0].split(":")[-1]) for name, one in config["listeners"].items()} == listeners
     settings = {name: (one.get("path"), one.get("request_client_certificate")) for name, one in config["listeners"].items()}
     assert settings == {"mqtts": (None, None), "wss": (None, False), "ws": ("/iot/mqtt", None)}
+    assert [name for name, one in config["listeners"].items() if one.get("require_client_certificate")] == ["mqtts"]
     container = one(objects, "StatefulSet")["spec"]["template"]["spec"]["containers"][0]
     assert listeners.items() <= {p["name"]: p["containerPort"] for p in container["ports"]}.items()
     (service,) = [s for s in kind(objects, "Service") if s["metadata"]["name"] == "mainstay"]

@@ -66,6 +66,8 @@ listeners:
     trustedNetworks: []
     # -- Request a client certificate (default: true)
     requestClientCertificate: null
+    # -- Accept only logins by a client certificate on this listener
+    requireClientCertificate: false
   mqtt:
     # -- Enable MQTT without TLS (port 1883)
     enabled: false
@@ -84,6 +86,8 @@ listeners:
     trustedNetworks: []
     # -- Request a client certificate, which makes browsers fail (default: only while a certificate is registered or a CA trusted)
     requestClientCertificate: null
+    # -- Accept only logins by a client certificate on this listener
+    requireClientCertificate: false
   ws:
     # -- Enable MQTT over WebSocket without TLS (port 8083), for example behind an ingress that terminates TLS
     enabled: false

@@ -1,5 +1,7 @@
 # Browsers too: WebSocket with TLS at the Service, and without for an ingress that ends TLS.
 listeners:
+  mqtts:
+    requireClientCertificate: true
   wss:
     enabled: true
     requestClientCertificate: false

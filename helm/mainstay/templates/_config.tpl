@@ -35,6 +35,9 @@ addresses = {{ include "mainstay.addresses" (dict "root" . "port" 8883) }}
 {{- if kindIs "bool" .Values.listeners.mqtts.requestClientCertificate }}
 request_client_certificate = {{ .Values.listeners.mqtts.requestClientCertificate }}
 {{- end }}
+{{- if .Values.listeners.mqtts.requireClientCertificate }}
+require_client_certificate = true
+{{- end }}
 {{- include "mainstay.serverCertificate" . | nindent 0 }}
 {{- include "mainstay.proxy" (dict "name" "mqtts" "listener" .Values.listeners.mqtts) | nindent 0 }}
 {{- with include "mainstay.furtherCertificates" (list . "mqtts") }}
@@ -57,6 +60,9 @@ path = {{ toJson . }}
 {{- end }}
 {{- if kindIs "bool" .requestClientCertificate }}
 request_client_certificate = {{ .requestClientCertificate }}
+{{- end }}
+{{- if .requireClientCertificate }}
+require_client_certificate = true
 {{- end }}
 {{- if eq $name "wss" }}
 {{- include "mainstay.serverCertificate" $root | nindent 0 }}

@@ -164,6 +164,10 @@ pub struct Listener {
     /// trusted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_client_certificate: Option<bool>,
+    /// Accept only logins by a [client certificate](../use/authentication.md#client-certificates). Passwords and tokens are ignored,
+    /// and anonymous clients are refused. For `mqtts` and `wss`, or with `proxy_client_certificates`. Default: false.
+    #[serde(default)]
+    pub require_client_certificate: bool,
     /// URL path for `wss` and `ws`: `/` followed by letters, digits, `/`, `-`, `.`, `_` and `~`. If it is set, only it
     /// and `/` are accepted. Default: any path.
     #[serde(default, skip_serializing_if = "Option::is_none")]

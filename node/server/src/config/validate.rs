@@ -309,7 +309,14 @@ fn check_listener(key: &str, listener: &Listener) -> Result<(), Error> {
         &"none",
     )?;
     if !listener.proxy_client_certificates {
-        return Ok(());
+        let can_request = listener.certificate_file.is_some()
+            && listener.request_client_certificate != Some(false);
+        return rule(
+            can_request || !listener.require_client_certificate,
+            &format!("{key}.require_client_certificate"),
+            "needs a TLS listener that requests a client certificate, or proxy_client_certificates",
+            &"true",
+        );
     }
     rule(
         listener.proxy_protocol != ProxyProtocol::Off,
@@ -483,6 +490,10 @@ mod tests {
                 "[listeners.mqtt]\naddresses = [\"127.0.0.1:1\"]\nproxy_protocol = \"required\"\n\
                  trusted_networks = [\"10.0.0.1\", \"::/0\"]\nproxy_client_certificates = true",
                 "listeners.mqtt.trusted_networks: must list only the proxies",
+            ),
+            (
+                "[listeners.mqtt]\naddresses = [\"127.0.0.1:1\"]\nrequire_client_certificate = true",
+                "listeners.mqtt.require_client_certificate: needs a TLS listener",
             ),
             ("[log]\nlevel = \"inof\"", "log.level"),
             (

@@ -57,7 +57,9 @@ pub(super) fn open_listeners(
         };
         let (tls, tls_without_client_auth) = match (settings.request_client_certificate, kind) {
             (Some(false), _) => (server(ClientAuth::Off)?, None),
-            (None, ListenerKind::Wss) => (server(ClientAuth::Offered)?, server(ClientAuth::Off)?),
+            (None, ListenerKind::Wss) if !settings.require_client_certificate => {
+                (server(ClientAuth::Offered)?, server(ClientAuth::Off)?)
+            }
             _ => (server(ClientAuth::Offered)?, None),
         };
         let mut context = context.clone();
@@ -71,6 +73,7 @@ pub(super) fn open_listeners(
             proxy_client_certificates: settings.proxy_client_certificates.then_some(expired),
             tls,
             tls_without_client_auth,
+            requires_certificate: settings.require_client_certificate,
             websocket: matches!(kind, ListenerKind::Ws | ListenerKind::Wss)
                 .then(|| settings.path.clone().unwrap_or_default()),
         };

@@ -20,6 +20,8 @@ pub struct Attempt<'a> {
     pub server_name: Option<&'a str>,
     pub username: Option<&'a str>,
     pub password: Option<&'a [u8]>,
+    /// The listener admits no anonymous client, and has left `password` out.
+    pub requires_certificate: bool,
     /// What the TLS handshake says of the client's certificate.
     pub certificate: Option<&'a ClientCertificate>,
     /// The certificates that the client sent, its own first.
@@ -85,7 +87,9 @@ impl<'a> Attempt<'a> {
     /// The space of the route, if that allows any login and this one names no identity and no other space. Whoever names an
     /// identity must prove it, so that a wrong password never silently changes a client's permissions.
     pub(super) fn any_login_space(&self, catalog: &Catalog) -> Option<SpaceId> {
-        let route = self.route(catalog).filter(|route| route.allows_any_login)?;
+        let route = self
+            .route(catalog)
+            .filter(|route| route.allows_any_login && !self.requires_certificate)?;
         let owner = self
             .fingerprint()
             .and_then(|one| catalog.certificate_owner(&one));

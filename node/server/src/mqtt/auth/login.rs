@@ -192,6 +192,9 @@ impl Authenticator {
                 let registered = || by_fingerprint(catalog, attempt.username(), certificate);
                 (Method::Certificate, issued.unwrap_or_else(registered))
             }
+            (None, None) if attempt.requires_certificate => {
+                (Method::Certificate, Err(LoginRefusal::NoCertificate))
+            }
             (None, None) => match anonymously(catalog, &attempt) {
                 Some(result) => (Method::Anonymous, result),
                 None => (Method::Password, Err(LoginRefusal::NoCredential)),

@@ -55,6 +55,7 @@ fn with<'a>(username: Option<&'a str>, password: Option<&'a [u8]>) -> Attempt<'a
         server_name: None,
         username,
         password,
+        requires_certificate: false,
         certificate: None,
         chain: &[],
     }

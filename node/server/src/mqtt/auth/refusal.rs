@@ -13,6 +13,9 @@ pub enum LoginRefusal {
     /// Neither a password nor a certificate: CONNACK 4.
     #[error("neither password nor client certificate")]
     NoCredential,
+    /// CONNACK 4.
+    #[error("the listener requires a client certificate")]
+    NoCertificate,
     /// Nobody has this username: CONNACK 4.
     #[error("unknown user name")]
     UnknownUser,

@@ -412,12 +412,14 @@ async fn log_in(
         .session()
         .map_or(&[][..], TlsSession::peer_chain)
         .to_vec();
+    let requires_certificate = listener.options.requires_certificate;
     let attempt = Attempt {
         address: client.ip(),
         listener: listener.kind().name(),
         server_name: server_name.as_deref().or(proxy.server_name.as_deref()),
         username: connect.username,
-        password: connect.password,
+        password: connect.password.filter(|_| !requires_certificate),
+        requires_certificate,
         certificate: certificate.as_ref(),
         chain: &chain,
     };

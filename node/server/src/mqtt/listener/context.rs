@@ -35,6 +35,8 @@ pub struct Options {
     pub tls: Option<tls::TlsServer>,
     /// Replaces `tls` while no login can use a certificate. A browser's WebSocket fails if it is asked for one.
     pub tls_without_client_auth: Option<tls::TlsServer>,
+    /// Only a client certificate can log in.
+    pub requires_certificate: bool,
     /// The path of its WebSocket, empty for any; or MQTT without one.
     pub websocket: Option<String>,
 }

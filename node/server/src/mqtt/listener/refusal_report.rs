@@ -173,6 +173,14 @@ impl RefusedLogin<'_> {
         };
         match refusal {
             LoginRefusal::NoCredential => self.log(LoginFailure::NoCredential),
+            LoginRefusal::NoCertificate => {
+                let detail = refusal.to_string();
+                self.write(
+                    |catalog| self.attempt.named(catalog),
+                    LoginFailure::BadCertificate,
+                    Some(&detail),
+                );
+            }
             LoginRefusal::WrongPassword(_) | LoginRefusal::WrongPastLimit => {
                 self.log(LoginFailure::WrongPassword)
             }
