@@ -70,6 +70,7 @@ impl AccessPlan {
         }
         entries.sort_by_key(|(entry, _)| entry.kind());
         let present = Present::read(api, &entries).await?;
+        let mut skipped = BTreeSet::new();
         for (mut entry, at) in entries {
             let (kind, count) = (entry.kind(), entry.count());
             if let Some(known) = present.revoked.get(&entry.key())
@@ -85,8 +86,20 @@ impl AccessPlan {
                 Comparison::Conflict => {
                     plan.summary.of(kind).skipped += 1;
                     plan.conflicts += 1;
+                    // A conflicting issuer still gets the file's revocations, and a conflicting user exists.
+                    if kind == ItemKind::Role || is_anonymous_user(&entry) {
+                        skipped.insert(entry.key());
+                    }
                     note(&format!(
                         "conflict: {at}: the cluster has {} with other settings",
+                        describe(&entry)
+                    ));
+                }
+                Comparison::Write if depends_on(&entry, &skipped) => {
+                    plan.summary.of(kind).skipped += entry.count();
+                    skipped.insert(entry.key());
+                    note(&format!(
+                        "note: {at}: {} is skipped, because it depends on an entry that conflicts",
                         describe(&entry)
                     ));
                 }
@@ -208,6 +221,36 @@ impl Present {
     }
 }
 
+fn is_anonymous_user(entry: &AccessEntry) -> bool {
+    matches!(&entry.item, AccessItem::User(user) if user.anonymous)
+}
+
+/// Whether the entry needs one that is skipped. With the cluster's version of that one, it could grant more than the file does.
+fn depends_on(entry: &AccessEntry, skipped: &BTreeSet<AccessKey>) -> bool {
+    let key = |kind, name: &str| (kind, entry.space_id.clone(), name.to_owned());
+    let has_role = |roles: &[String]| {
+        roles
+            .iter()
+            .any(|role| skipped.contains(&key(ItemKind::Role, role)))
+    };
+    match &entry.item {
+        AccessItem::User(user) => has_role(&user.roles),
+        AccessItem::Issuer(issuer) => issuer.spec.as_ref().is_some_and(|spec| {
+            // The issuer would create a skipped user at its login, without the user's rules and although it is disabled.
+            let lacks_user = skipped.iter().any(|(kind, space, name)| {
+                *kind == ItemKind::User && *space == entry.space_id && !name.is_empty()
+            });
+            has_role(&spec.roles) || lacks_user && spec.create_limit > 0
+        }),
+        AccessItem::Revoked(revoked) => skipped.contains(&key(ItemKind::Issuer, &revoked.name)),
+        AccessItem::Route(route) => {
+            (route.allow_anonymous || route.allow_any_login)
+                && skipped.contains(&key(ItemKind::User, ""))
+        }
+        AccessItem::Role(_) | AccessItem::DeviceLogin(_) => false,
+    }
+}
+
 /// The issuer as the server stores it for a caller who is not an admin of all folders.
 fn restricted(issuer: &Issuer) -> Issuer {
     let mut issuer = issuer.clone();
@@ -285,6 +328,7 @@ async fn send(api: &ApiClient, call: &[(AccessEntry, Position)]) -> Result<(), a
                 description: role.description,
                 rules: role.rules,
                 limits: role.limits,
+                ..Default::default()
             };
             api.change(ACCESS, "SetRole", &request).await
         }
@@ -315,6 +359,7 @@ async fn send(api: &ApiClient, call: &[(AccessEntry, Position)]) -> Result<(), a
                 space_id,
                 name: issuer.name,
                 spec: issuer.spec,
+                ..Default::default()
             };
             api.change(ACCESS, "SetIssuer", &request).await
         }
@@ -332,6 +377,7 @@ async fn send(api: &ApiClient, call: &[(AccessEntry, Position)]) -> Result<(), a
                 space_id,
                 allow_anonymous: route.allow_anonymous,
                 allow_any_login: route.allow_any_login,
+                ..Default::default()
             };
             api.change(ACCESS, "SetRoute", &request).await
         }
