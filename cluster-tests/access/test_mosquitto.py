@@ -18,6 +18,7 @@ from support import packets
 from support.client import Client, Closed, certificate_context
 from support.client5 import Client5
 from support.packets import CONNACK, PUBACK, Login, Will
+from support.polling import until
 from support.ports import free_port
 from support.spaces import unique
 
@@ -103,7 +104,7 @@ NASTY_TOPICS = [
     "public/news", "public/secret", "inbox/anonymous", "%u/literal", "home", "home/", "home/hall", "home/door/lock",
     "home/cellar", "with spaces/a b", "$app/a", "$app/a/b", "read", "${x}/${username}", "${x}/alice", "users/%u/own",
     "users/alice",
-    "users/alice/locked", "users/bob/denied", "users/bob/x", "users//x", "users/test/1/x", "users/no section/x", "users/Иван/x",
+    "users/alice/locked", "users/bob/denied", "users/bob/x", "users//x", "users/test/x", "users/no section/x", "users/Иван/x",
     "users/%c/x", "users/${clientid}/x", "users/ab/x", "shared/open", "shared/closed", "clients/guest/out", "clients/%u/out",
     "clients/plus/out", "dev-a1-alice/%alice", "$devices/b1/events", "/x", "after/pattern", "$SYS/other", "$SYSTEM",
     "$SYS/broker/connection/b1/state", "$SYS/broker/connection/b1/other", "$share/group/home/x",
@@ -374,11 +375,11 @@ def test_difference_retained_message_after_its_publisher_loses_access(site, both
     assert received == [[], ["a"]]
 
 
-def test_difference_listener_that_requires_a_certificate(site, secure):
-    ca, brokers = secure()
-    with pytest.raises((Closed, OSError)):
-        brokers[0].code(ALICE.login(), ca.context())
-    assert brokers[1].code(ALICE.login(), ca.context()) == 0
+def test_difference_slash_in_a_user_name(site, both):
+    """Mosquitto 2.1 denies it too."""
+    site.configure(entry("ann/door"), "pattern users/%u/#\n")
+    brokers = both(flags=["--default"])
+    assert [may_publish(broker, Peer("ann/door", "a"), "users/ann/door/x") for broker in brokers] == [True, False]
 
 
 def test_difference_slash_or_wildcard_in_a_common_name(site, secure):
@@ -449,6 +450,64 @@ def test_a_certificate_logs_in_with_the_permissions_of_its_common_name(site, sec
     assert brokers[1].code(None, ca.context("unlisted")) != 0
 
 
+def test_a_port_that_requires_a_certificate_admits_nobody_else(site):
+    ca, port, data = Authority(site), free_port(), site.directory / "data"
+    site.configure(entry("admin"), None, "allow_anonymous true\n" + ca.listener(port))
+    foreign = certificate_context(ca.root.file(), pki.root(site.directory, "CN=Other").issue("CN=admin").files())
+    foreign.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    secure = f"127.0.0.1:{port}"
+    attempts = {
+        "password on the other port": (site.address, ADMIN.login(), None),
+        "certificate": (secure, None, ca.context("device")),
+        "certificate and wrong password": (secure, Login("admin", "wrong"), ca.context("device")),
+        "password": (secure, ADMIN.login(), ca.context()),
+        "anonymous": (secure, None, ca.context()),
+        "unknown name": (secure, Login("ghost", "x"), ca.context()),
+        "foreign certificate": (secure, None, foreign),
+        "foreign certificate and password": (secure, ADMIN.login(), foreign),
+        "revoked certificate and password": (secure, ADMIN.login(), ca.context("revoked")),
+    }
+
+    def is_admitted(address, login, context):
+        with contextlib.closing(Broker(address)) as broker, contextlib.suppress(Closed, OSError):
+            return broker.code(login, context) == 0
+        return False
+
+    def local(*arguments):
+        return subprocess.run([site.cluster.program, *arguments, "--data", data], capture_output=True, timeout=60, check=False)
+
+    site.start(program())
+    expected = [name for name, attempt in attempts.items() if is_admitted(*attempt)]
+    assert expected == list(attempts)[:3]
+    site.server.terminate()
+    site.server.wait(WAIT)
+
+    config = site.write("mainstay.toml", site.load("--dry-run")["listener_config"])
+    site.processes.spawn([site.cluster.program, "serve", "-c", config, "--data", data,
+                          "--set", f"admin.addresses=127.0.0.1:{free_port()}"])
+    until("the import", lambda: local("import", "mosquitto", site.config).returncode == 0, 60, 0.5)
+    until("the node serves", lambda: is_admitted(*attempts["password on the other port"]), WAIT)
+    assert [name for name, attempt in attempts.items() if is_admitted(*attempt)] == expected
+    assert local("route", "set", "--default", "--allow-anonymous", "--allow-any-login").returncode == 0
+    assert is_admitted(site.address, None, None)
+    assert [name for name, attempt in attempts.items() if is_admitted(*attempt)] == expected
+
+
+def test_a_ca_without_a_crl_stops_the_import(site):
+    ca, port, added = Authority(site), free_port(), pki.root(site.directory, "CN=Added")
+    both_cas = site.write("cas.pem", (ca.root.pem() + added.pem()).decode())
+    site.configure(entry("alice"), None, ca.listener(port).replace(f"cafile {ca.root.file()}", f"cafile {both_cas}"))
+    context = certificate_context(ca.root.file(), added.issue("CN=device").files())
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    site.start(program())
+    with contextlib.closing(Broker(f"127.0.0.1:{port}")) as mosquitto:
+        assert mosquitto.code(None, ca.context("device")) == 0
+        with pytest.raises((Closed, OSError)):
+            mosquitto.code(None, context)
+    code, _, err = site.attempt()
+    assert code == 1 and "crlfile has no CRL of CA certificate 2" in err and not site.exists(), err
+
+
 def test_a_crl_of_another_ca_leaves_no_broker_behind(site):
     ca = Authority(site)
     Authority(site)  # It overwrites the CRL.
@@ -465,7 +524,7 @@ def test_a_rejected_crl_leaves_an_added_ca_untrusted(site, secure, signer):
     trusted, added = ca.root, pki.root(site.directory, "CN=Added")
     revoked = added.issue("CN=device")
     Path(trusted.file()).write_bytes(trusted.pem() + added.pem())
-    ca.crl_file.write_bytes(pki.root(site.directory, signer).crl() + added.crl(revoked))
+    ca.crl_file.write_bytes(pki.root(site.directory, signer).crl() + added.crl(revoked) + trusted.crl())
     if signer == "CN=Unrelated":
         code, _, err = site.attempt("--dry-run")
         assert code == 1 and "crl.pem:1: expected a CRL of a CA in cafile" in err, err

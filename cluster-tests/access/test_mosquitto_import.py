@@ -107,6 +107,7 @@ def test_a_run_after_the_files_changed_updates_users_and_names_the_removed_ones(
     assert (connect("password", "changed").code, connect("new").code, connect("disabled").code != 0) == (0, 0, True)
     assert site.load()["users"] == {**NOTHING, "unchanged": 5}
 
+    site.cli("user", "update", "rules", "--clear-rules")
     site.configure(passwords + entry("removed"))
     site.load()
     assert connect("removed").code == 0
@@ -195,6 +196,74 @@ def test_a_port_that_refuses_anonymous_clients_does_not_join_an_open_listener(si
     summary = site.load("--dry-run", "--anonymous-on", "mqtt")
     assert tomllib.loads(summary["listener_config"]) == {"listeners": {"mqtt": {"addresses": ["127.0.0.1:1883"]}}}
     assert "conf:5: this port refuses anonymous clients" in summary["stderr"]
+    # The route of the first import stays open.
+    site.load("--anonymous-on", "mqtt")
+    assert site.load()["listener_config"] == summary["listener_config"]
+
+
+def test_anonymous_on_does_not_open_a_port_of_another_kind(site):
+    site.write("passwd", entry("alice"))
+    site.write("mosquitto.conf", "per_listener_settings true\nlistener 1883 127.0.0.1\nallow_anonymous true\n"
+                                 "password_file passwd\nlistener 9001\nprotocol websockets\npassword_file passwd\n")
+    summary = site.load("--dry-run", "--anonymous-on", "mqtt,ws")
+    assert tomllib.loads(summary["listener_config"])["listeners"].keys() == {"mqtt"}
+
+
+def certificate_settings(ca):
+    """The settings of a listener with TLS, and those that make it require a certificate."""
+    certificate, key = ca.issue("CN=server").files()
+    return (f"certfile {certificate}\nkeyfile {key}\n",
+            f"cafile {ca.file()}\nrequire_certificate true\nuse_identity_as_username true\n")
+
+
+def test_certificates_and_passwords_stay_on_their_ports(site):
+    tls, required = certificate_settings(pki.root(site.directory))
+    site.configure(entry("alice"), None, f"listener 8884\n{tls}listener 8883 127.0.0.1\n{tls}{required}"
+                                         f"listener 8084\nprotocol websockets\n{tls}")
+    summary = site.load("--dry-run")
+    mqtts, wss = map(tomllib.loads(summary["listener_config"])["listeners"].get, ["mqtts", "wss"])
+    assert (mqtts["addresses"], mqtts.get("require_client_certificate")) == (["127.0.0.1:8883"], True)
+    assert (wss.get("request_client_certificate"), wss.get("require_client_certificate")) == (False, None)
+    assert "conf:5: this port accepts clients without a certificate" in summary["stderr"]
+
+    site.configure(entry("alice"), None, f"listener 8883\n{required}")
+    code, _, err = site.attempt()
+    assert code == 1 and "require_certificate needs certfile and keyfile" in err, err
+
+
+def test_an_import_does_not_replace_the_permissions_of_another_user(site):
+    site.cluster.apis[0].broker(site.cluster.folder_id, site.broker)
+    site.cli("user", "add", "alice", "--role", "readonly")
+    site.configure(entry("alice"))
+    before, (code, _, err) = users(site), site.attempt()
+    assert code == 1 and "would lose their own permissions" in err and '"alice"' in err and users(site) == before, err
+
+
+def test_a_repeated_import_keeps_the_roles_that_an_operator_chose(site):
+    site.configure(entry("alice"), None, "listener 8883\n" + "".join(certificate_settings(ca := pki.root(site.directory))))
+    site.load()
+    site.cli("user", "update", "alice", "--role", "readonly")
+    site.cli("issuer", "set", "mosquitto", "--ca-cert", ca.file(), "--create", "--role", "readonly",
+             "--description", "Imported from Mosquitto")
+    site.configure(entry("alice"), None, "listener 8883\n" + "".join(certificate_settings(pki.root(site.directory))))
+    assert site.load()["issuers"]["updated"] == 1
+    assert users(site)["alice"]["roles"] == site.cli("issuer", "get", "mosquitto")["spec"]["roles"] == ["readonly"]
+
+
+def test_a_repeated_import_removes_no_deny_rule(site):
+    site.configure(entry("alice") + entry("bob"), "user bob\ntopic deny b\ntopic c\npattern deny p\npattern #\n")
+    site.load()
+    site.cli("user", "update", "alice", "--rule", "deny read secret/#")
+    site.configure(entry("alice"), "pattern #\n")
+    before, (code, _, err) = users(site), site.attempt()
+    assert code == 1 and '--clear-rules`: "alice"' in err and 'the role "mosquitto" has a deny rule' in err, err
+    assert users(site) == before
+
+    site.cli("user", "update", "alice", "--clear-rules")
+    site.cli("role", "set", "mosquitto", "--rule", "allow all #", "--description", "Imported from Mosquitto")
+    site.configure(entry("alice"), "")
+    site.load()
+    assert filters(users(site)["bob"]) == ["deny all b"] and not site.cli("role", "get", "mosquitto").get("rules")
 
 
 def test_without_broker_it_uses_that_of_user_add(tmp_path):
@@ -312,6 +381,8 @@ def test_the_printed_addresses_are_never_wider_than_mosquittos(site):
         ("bind_address ::1\nlistener 1884\nsocket_domain ipv4\n", ["[::1]:1883", "0.0.0.0:1884"], ""),
         ("listener 1883 broker.invalid\n", ["127.0.0.1:1883"], 'replace 127.0.0.1 with that of "broker.invalid"'),
         ("listener 1883\nbind_interface eth0\n", ["127.0.0.1:1883"], 'replace 127.0.0.1 with that of "eth0"'),
+        ("listener 1883\nsocket_domain ipv6\n", ["127.0.0.1:1883"], "replace 127.0.0.1 with an IPv6 address"),
+        ("listener 1883 ::\n", ["127.0.0.1:1883"], "replace 127.0.0.1 with an IPv6 address"),
         ("listener 0 /run/mosquitto.sock\nlistener 1883\n", ["[::]:1883"], "no listener on a Unix socket"),
     ]:
         site.write("mosquitto.conf", f"password_file passwd\n{config}")
@@ -375,6 +446,7 @@ REFUSED = [
         "mount_point a/", "connection cloud\naddress 127.0.0.1\nremote_password hunter2\ntopic # out", "clientid_prefixes a",
         "use_username_as_clientid true", "use_subject_as_username true", "allow_zero_length_clientid false",
         "require_certificate true", "retain_available false", "max_qos 1", "accept_protocol_versions 4,5",
+        "proxy_protocol_v2_require_tls true",
     ]),
     ("mosquitto.conf", f"{GOOD}plugin {PASSWORD_PLUGIN}\n", ":3: expected plugin_opt_password_file"),
     ("mosquitto.conf", f"plugin {ACL_PLUGIN}\nplugin_opt_acl_file acl\nplugin_opt_key hunter2\n",
@@ -459,8 +531,7 @@ def test_many_users_are_imported(site, connect):
 
 def test_a_ca_whose_certificates_would_be_refused_is_a_warning(site, tmp_path):
     constraints = x509.NameConstraints([x509.DirectoryName(x509.Name.from_rfc4514_string("O=Acme"))], None)
-    file = pki.root(tmp_path, "CN=Root", constraints).file()
-    site.configure(entry("alice"), more=f"cafile {file}\nrequire_certificate true\nuse_identity_as_username true\n")
+    site.configure(entry("alice"), more="".join(certificate_settings(pki.root(tmp_path, "CN=Root", constraints))))
     assert "CA certificate 1 has a directory name constraint" in site.load("--dry-run")["stderr"]
 
 

@@ -41,6 +41,11 @@ impl Authority {
                 ));
             }
         };
+        if listener.socket.certificate().is_none() {
+            return Err(format!(
+                "{place}: require_certificate needs certfile and keyfile; a listener without TLS would accept passwords"
+            ));
+        }
         let mut certificates = Vec::new();
         for Setting { value, place } in ca_files(listener)? {
             let found = pem::certificates_of_file(&value);
@@ -99,10 +104,8 @@ fn read_crls(
     let bytes = fs::read(value).map_err(|error| failed(error.to_string()))?;
     let blocks = pem::blocks(&bytes).map_err(|error| failed(error.to_string()))?;
     let crls = blocks.into_iter().filter(|block| block.label == "X509 CRL");
-    let subjects: Vec<_> = cas
-        .iter()
-        .filter_map(|der| Some(Fields::of(der)?.subject))
-        .collect();
+    let cas: Vec<_> = cas.iter().filter_map(|der| Fields::of(der)).collect();
+    let subjects: Vec<_> = cas.iter().map(|ca| ca.subject).collect();
     // The server verifies the signature.
     let check = |block: pem::Block| {
         if crl_issuer(&block.der).is_some_and(|issuer| subjects.contains(&issuer)) {
@@ -117,6 +120,19 @@ fn read_crls(
     let crls = crls.map(check).collect::<Result<Vec<_>, _>>()?;
     if crls.is_empty() {
         return Err(failed("expected a CRL in PEM format".to_owned()));
+    }
+    // A root that signs another of these CAs needs no CRL: OpenSSL checks only that of the client certificate's issuer.
+    let is_covered = |subject: &&[u8]| {
+        crls.iter().any(|crl| crl_issuer(crl) == Some(*subject))
+            || cas
+                .iter()
+                .any(|ca| ca.issuer == *subject && ca.subject != *subject)
+    };
+    if let Some(index) = subjects.iter().position(|subject| !is_covered(subject)) {
+        return Err(format!(
+            "{place}: crlfile has no CRL of CA certificate {}, so Mosquitto refuses all its clients; add the CRL, or remove the CA",
+            index + 1
+        ));
     }
     Ok(crls)
 }

@@ -49,6 +49,18 @@ pub(super) struct Listener {
     is_http_api: bool,
 }
 
+impl Listener {
+    pub(super) fn requires_certificate(&self) -> bool {
+        self.require_certificate.is_some()
+    }
+
+    /// Where `allow_anonymous` is set to true.
+    pub(super) fn anonymous_setting(&self) -> Option<&Place> {
+        let setting = self.security.allow_anonymous.as_ref()?;
+        setting.value.then_some(&setting.place)
+    }
+}
+
 /// The MQTT listeners of a configuration.
 pub(super) fn read(
     path: &Path,
@@ -190,7 +202,10 @@ impl Parser<'_> {
             }
             "bind_address" => socket.host = Some(word.to_owned()),
             "bind_interface" => socket.interface = Some(word.to_owned()),
-            "socket_domain" => socket.is_ipv4_only = word == "ipv4",
+            "socket_domain" => {
+                socket.is_ipv4_only = word == "ipv4";
+                socket.is_ipv6_only = word == "ipv6";
+            }
             _ if ["mqtt", "websockets", "http_api"].contains(&word) => {
                 socket.is_websocket = word == "websockets";
                 listener.is_http_api = word == "http_api";

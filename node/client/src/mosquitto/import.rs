@@ -250,9 +250,7 @@ async fn write(
     if !ignores_denied(broker) {
         let mut request = UpdateBrokerRequest {
             broker_id: space_id(),
-            update_mask: Some(FieldMask {
-                paths: vec!["labels".to_owned()],
-            }),
+            update_mask: Some(mask(&["labels"])),
             labels: broker.labels.clone(),
             ..Default::default()
         };
@@ -270,6 +268,7 @@ async fn write(
             description,
             rules,
             limits: changes.role_limits,
+            update_mask: Some(mask(&["description", "rules"])),
         };
         api.change::<()>(ACCESS, "SetRole", &request).await?;
     }
@@ -331,8 +330,14 @@ async fn set_issuer(
         space_id,
         name,
         spec,
+        update_mask: Some(mask(&["ca.certificates", "ca.ignore_dates"])),
     };
     api.change(ACCESS, "SetIssuer", &request).await
+}
+
+fn mask(paths: &[&str]) -> FieldMask {
+    let paths = paths.iter().map(|path| (*path).to_owned()).collect();
+    FieldMask { paths }
 }
 
 /// Only the server can check a CRL's signature or the permission to set a route, and only once the broker exists.

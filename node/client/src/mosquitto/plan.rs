@@ -15,9 +15,9 @@ use super::{
     authority::Authority,
     config::{self, Listener},
     diagnostics::{Diagnostics, abridge},
-    listener_config, password_file,
+    password_file,
     paths::{cannot_read, canonical},
-    source::{Place, Setting, Source},
+    source::{Setting, Source},
 };
 
 /// The name of the role and of the issuer.
@@ -35,7 +35,7 @@ pub(super) struct Plan {
     pub(super) anonymous_on: Vec<String>,
     /// Without one, Mosquitto accepts any user name and password where it accepts anonymous clients.
     pub(super) has_password_file: bool,
-    pub(super) listener_config: String,
+    pub(super) listeners: Vec<Listener>,
     /// The server certificates.
     pub(super) certfiles: Vec<PathBuf>,
     has_acl_file: bool,
@@ -49,14 +49,13 @@ impl Plan {
         options: &Options,
         diagnostics: &mut Diagnostics,
     ) -> io::Result<Self> {
-        let listeners = config::read(path, options.root.as_deref(), diagnostics)?;
-        let all_listeners = &listeners;
-        let certfiles = listeners
+        let all_listeners = config::read(path, options.root.as_deref(), diagnostics)?;
+        let certfiles = all_listeners
             .iter()
             .filter_map(|listener| listener.socket.certfile.as_ref());
         let certfiles = certfiles.map(|file| file.value.clone()).collect();
-        let authority = authority(&listeners, diagnostics);
-        let acl_file = acl_file(&listeners, diagnostics);
+        let authority = authority(&all_listeners, diagnostics);
+        let acl_file = acl_file(&all_listeners, diagnostics);
         let acl = match acl_file {
             Some(file) => {
                 open("acl_file", file, diagnostics).map(|source| Acl::parse(&source, diagnostics))
@@ -65,7 +64,7 @@ impl Plan {
         };
         let mut acl = acl.unwrap_or_default();
         // Mosquitto reads neither name nor password on a listener that takes the name from the certificate.
-        let listeners: Vec<_> = listeners
+        let listeners: Vec<_> = all_listeners
             .iter()
             .filter(|listener| listener.use_identity.is_none())
             .collect();
@@ -78,8 +77,6 @@ impl Plan {
         if !has_names && anonymous_on.is_empty() {
             anonymous_on = open_listeners(&listeners);
         }
-        let servable = servable(all_listeners, &anonymous_on, diagnostics);
-        let listener_config = listener_config::of(&servable, diagnostics);
         // An earlier problem, such as a plugin, explains why there are no users.
         if !has_names && diagnostics.problems.is_empty() {
             check_without_names(path, &acl, &anonymous_on, diagnostics);
@@ -91,7 +88,7 @@ impl Plan {
             authority,
             anonymous_on,
             has_password_file: password_file.is_some(),
-            listener_config,
+            listeners: all_listeners.clone(),
             certfiles,
             has_acl_file: acl_file.is_some(),
         };
@@ -202,7 +199,7 @@ fn password_file<'a>(
     for listener in listeners {
         let own = listener.security.password_file.as_ref();
         // A listener that accepts everybody also accepts the users of the file.
-        if let Some(place) = anonymous_setting(listener).filter(|_| own.is_none()) {
+        if let Some(place) = listener.anonymous_setting().filter(|_| own.is_none()) {
             let text = "without a password_file this listener accepts any user name and password; since another has one, \
                         Mainstay accepts only its users, and anonymous clients must send neither";
             diagnostics.warning(place, text);
@@ -224,12 +221,6 @@ fn differs(setting: &str, listener: &Listener, other: &Listener, diagnostics: &m
     }
 }
 
-/// Where `allow_anonymous` is set to true.
-fn anonymous_setting(listener: &Listener) -> Option<&Place> {
-    let setting = listener.security.allow_anonymous.as_ref()?;
-    setting.value.then_some(&setting.place)
-}
-
 fn allows_anonymous(
     path: &Path,
     listeners: &[&Listener],
@@ -238,7 +229,7 @@ fn allows_anonymous(
 ) -> bool {
     let is_explicit = listeners
         .iter()
-        .any(|listener| anonymous_setting(listener).is_some());
+        .any(|listener| listener.anonymous_setting().is_some());
     // The default is true in 1.x without a password file, and in 2.x without a listener. The flag decides then.
     let may_be_default = listeners.iter().any(
         |Listener {
@@ -256,41 +247,11 @@ fn allows_anonymous(
     is_explicit || is_requested
 }
 
-/// All ports of a node's listener share its route, so one that refuses anonymous clients cannot join one that accepts them.
-fn servable<'a>(
-    listeners: &'a [Listener],
-    anonymous_on: &[String],
-    diagnostics: &mut Diagnostics,
-) -> Vec<&'a Listener> {
-    let is_open = |name: &str| {
-        let mut alike = listeners
-            .iter()
-            .filter(|other| other.socket.listener_name() == name);
-        anonymous_on.iter().any(|open| open == name)
-            && alike.any(|other| anonymous_setting(other).is_some())
-    };
-    let mut kept = Vec::new();
-    for listener in listeners {
-        let name = listener.socket.listener_name();
-        match &listener.place {
-            Some(place) if anonymous_setting(listener).is_none() && is_open(name) => {
-                let text = format!(
-                    "this port refuses anonymous clients, but every port of [listeners.{name}] would accept them, so the \
-                     printed configuration omits it; to keep it, import without --anonymous-on {name}"
-                );
-                diagnostics.warning(place, text);
-            }
-            _ => kept.push(listener),
-        }
-    }
-    kept
-}
-
 /// The node's listeners that are like one that Mosquitto opens to everybody on all addresses.
 fn open_listeners(listeners: &[&Listener]) -> Vec<String> {
     let open = listeners
         .iter()
-        .filter(|listener| anonymous_setting(listener).is_some() && listener.socket.is_public());
+        .filter(|listener| listener.anonymous_setting().is_some() && listener.socket.is_public());
     let names = BTreeSet::from_iter(open.map(|listener| listener.socket.listener_name()));
     names.into_iter().map(str::to_owned).collect()
 }

@@ -125,7 +125,7 @@ impl Routes {
 }
 
 /// The empty name is that of the default route.
-fn route_of<'a>(existing: &'a Existing, listener: &str) -> Option<&'a Route> {
+pub(super) fn route_of<'a>(existing: &'a Existing, listener: &str) -> Option<&'a Route> {
     let mut routes = existing.routes.iter();
     routes.find(|route| route.server_name.is_empty() && route.listener == listener)
 }

@@ -56,8 +56,15 @@ const SETTINGS: &[(&str, Handling)] = &[
         Dependent,
     ),
     (
-        "enable_proxy_protocol proxy_protocol_v2_require_tls",
+        "enable_proxy_protocol",
         Report("set the listener's `proxy_protocol`"),
+    ),
+    (
+        "proxy_protocol_v2_require_tls",
+        StopIf(
+            true,
+            "a listener cannot require TLS at the proxy; let the proxy refuse other clients",
+        ),
     ),
     (
         "tls_version ciphers ciphers_tls1.3 dhparamfile tls_engine tls_engine_kpass_sha1 tls_keyform",

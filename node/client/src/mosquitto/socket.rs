@@ -14,6 +14,7 @@ pub(super) struct Socket {
     pub(super) host: Option<String>,
     pub(super) interface: Option<String>,
     pub(super) is_ipv4_only: bool,
+    pub(super) is_ipv6_only: bool,
     pub(super) is_websocket: bool,
     pub(super) certfile: Option<Setting<PathBuf>>,
     pub(super) keyfile: Option<Setting<PathBuf>>,
@@ -36,19 +37,26 @@ impl Socket {
     }
 
     /// # Errors
-    /// The host name or interface that stands for the address.
-    pub(super) fn ip(&self) -> Result<IpAddr, &str> {
+    /// A description of the address, which only the operator knows.
+    pub(super) fn ip(&self) -> Result<IpAddr, String> {
+        let address_of = |name: &str| format!("that of {name:?}");
+        // On a node, `[::]` also accepts IPv4.
+        let ipv6 = || "an IPv6 address, or with [::] to accept IPv4 as well".to_owned();
         match (self.host.as_deref(), self.interface.as_deref()) {
             (Some("localhost"), _) => Ok(Ipv4Addr::LOCALHOST.into()),
-            (Some(host), None) => host.parse().map_err(|_| host),
+            (Some(host), None) => match host.parse() {
+                Ok(IpAddr::V6(Ipv6Addr::UNSPECIFIED)) => Err(ipv6()),
+                parsed => parsed.map_err(|_| address_of(host)),
+            },
             (Some(host), Some(interface)) => match host.parse::<IpAddr>() {
                 Ok(ip) if !ip.is_unspecified() => Ok(ip),
-                _ => Err(interface),
+                _ => Err(address_of(interface)),
             },
-            (None, Some(interface)) => Err(interface),
+            (None, Some(interface)) => Err(address_of(interface)),
             // Mosquitto 2 without a listener.
             (None, None) if self.port.is_none() => Ok(Ipv4Addr::LOCALHOST.into()),
             (None, None) if self.is_ipv4_only => Ok(Ipv4Addr::UNSPECIFIED.into()),
+            (None, None) if self.is_ipv6_only => Err(ipv6()),
             (None, None) => Ok(Ipv6Addr::UNSPECIFIED.into()),
         }
     }
