@@ -17,7 +17,19 @@ import jwt
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import rsa
-from openid import CLIENT_ID, DISCOVERY, EXCHANGE, REDIRECT_URL, Key, Provider, audit_line, base64url, call, new_address
+from openid import (
+    CLIENT_ID,
+    DISCOVERY,
+    EXCHANGE,
+    REDIRECT_URL,
+    Key,
+    Provider,
+    audit_line,
+    audit_lines,
+    base64url,
+    call,
+    new_address,
+)
 
 from support import pki
 from support.api import Api
@@ -205,6 +217,41 @@ def test_revoking_a_person_ends_all_their_tokens_on_every_node(site):
     assert site.statuses(other) == [200] * 3
     with pytest.raises(AssertionError, match="no token has the name"):
         site.cluster.local("token", "revoke", "--name", "oidc:dave@example.org")
+
+
+def test_revoking_a_person_ends_their_sessions_under_other_names(site):
+    person = {"sub": "erin", "groups": ["staff"]}
+    tokens = [site.token(email=email, email_verified=True, **person) for email in ("erin@old.example.org", "erin@example.org")]
+    tokens.append(site.token(**person))
+    other = site.token(sub="erin2", groups=["staff"])
+    command = [binary(), "token", "revoke", "--name", "oidc:erin@example.org", "--data", site.cluster.data]
+    done = subprocess.run(command, check=True, capture_output=True, text=True)
+    assert [site.statuses(token) for token in tokens] == [[401] * 3] * 3
+    assert site.statuses(other) == [200] * 3
+    assert "oidc:erin@old.example.org" in done.stdout and done.stdout.endswith("revoked 3 tokens\n")
+    assert "without a verified address" in done.stderr
+
+
+def test_the_status_warns_while_one_node_has_other_roles(site):
+    cluster, usual = site.cluster, site.cluster.environment
+
+    def warnings():
+        return [text for text in cluster.status().get("warnings", []) if "oidc.roles" in text]
+
+    def restart(environment):
+        cluster.environment = environment
+        cluster.restart(2, signal.SIGTERM)
+
+    assert not warnings()
+    try:
+        restart(usual | site.provider.variables("contractors=admin", *ROLES))
+        (warning,) = until("the warning", warnings, 20)
+    finally:
+        restart(usual)
+    lines = audit_lines(cluster, event="yandex.cloud.audit.mainstay.ConfigureOidc", issuer=site.provider.issuer)
+    assert [json.loads(line["roles"]) for line in lines] == [ROLES] * 3 + [["contractors=admin", *ROLES], ROLES]
+    assert f"{lines[0]['digest']} on n0, n1" in warning and f"{lines[3]['digest']} on n2" in warning
+    until("the warning ends", lambda: not warnings(), 20)
 
 
 def test_the_prefix_of_people_is_reserved(site):
@@ -649,5 +696,42 @@ def test_config_check_names_the_wrong_key(lone_node, tmp_path):
     for key, value in [*REFUSED_SETTINGS, ("ca_file", str(tmp_path / "empty.pem"))]:
         code, error = check(**{key: value})
         assert code != 0 and key in error, (key, value, error)
-    code, error = check(issuer="https://accounts.google.com")
-    assert code != 0 and "every Google account" in error
+
+
+def check_roles(node, issuer, roles):
+    """The exit status and the messages of `config check`, which makes no request."""
+    base, path = (node.data / "n0" / "mainstay.toml").read_text(), node.data / "n0" / "checked.toml"
+    path.write_text(f"{base}\n{toml({'issuer': issuer, 'client_id': 'a', 'redirect_url': REDIRECT_URL, 'roles': roles})}")
+    done = subprocess.run([binary(), "config", "check", path], cwd=path.parent, check=False, capture_output=True, text=True)
+    return done.returncode, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize(
+    "issuer",
+    [
+        "https://accounts.google.com",
+        "https://gitlab.com",
+        "https://GitLab.com:443/",
+        "https://login.microsoftonline.com/9188040d-6c67-4c5b-b112-36a304b66dad/v2.0",
+    ],
+)
+def test_an_entry_for_everybody_is_refused_with_a_public_issuer(lone_node, issuer):
+    code, error = check_roles(lone_node, issuer, ["*=viewer"])
+    assert code != 0 and "anybody can have an account" in error
+    code, output = check_roles(lone_node, issuer, ["admins=admin"])
+    assert code == 0 and "oidc.roles" not in output
+
+
+@pytest.mark.parametrize(
+    ("roles", "warning"),
+    [
+        (["*=admin"], '"*=admin" lets everybody'),
+        (["admins=admin", "*=publisher:plant"], '"*=publisher:plant" lets everybody'),
+        (["*=viewer", "admins=admin"], '"admins=admin" has no effect'),
+        (["staff=viewer", "staff=editor:plant"], '"staff=editor:plant" has no effect'),
+        (["email:Ann@example.org=viewer", "email:ann@example.org=admin"], '"email:ann@example.org=admin" has no effect'),
+    ],
+)
+def test_config_check_warns_of_entries_that_grant_too_much_or_never_match(lone_node, roles, warning):
+    code, output = check_roles(lone_node, "https://gitlab.example.org", roles)
+    assert code == 0 and warning in output and output.count("oidc.roles") == 1
