@@ -9,18 +9,21 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-import grpc
-from google.protobuf import descriptor_pool, json_format, message_factory
-from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
+import grpc  # type: ignore[import-untyped]
+from google.protobuf import descriptor_pool, json_format, message_factory  # type: ignore[import-untyped]
+from grpc_reflection.v1alpha.proto_reflection_descriptor_database import (  # type: ignore[import-untyped]
+    ProtoReflectionDescriptorDatabase,
+)
 
 from support import pki
-from support.cluster import CALL_SECONDS, Cluster
+from support.cluster import Cluster
 from support.spaces import Space, unique
 
 ACCESS, INTEGRATIONS, STREAMS = (f"mainstay.v1.{name}Service" for name in ("Access", "Integration", "Stream"))
 BROKERS = "yandex.cloud.iot.broker.v1.BrokerService"
 REGISTRIES, DEVICES = (f"yandex.cloud.iot.devices.v1.{name}Service" for name in ("Registry", "Device"))
 MASK = "***"
+WAIT = 60
 
 # By their paths, such as `jwt.audience`. A list or a map is one value.
 type Fields = dict[str, Any]
@@ -45,7 +48,7 @@ class Grpc:
         if mask:
             message.update_mask.paths.extend(mask)
         stub = self.channel.unary_unary("/{}/{}".format(*name.rsplit(".", 1)), request.SerializeToString, response.FromString)
-        return stub(message, metadata=[("authorization", f"Bearer {self.token}")], timeout=CALL_SECONDS)
+        return stub(message, metadata=[("authorization", f"Bearer {self.token}")], timeout=WAIT)
 
 
 @dataclass
@@ -124,19 +127,45 @@ def password_hash(password: bytes) -> str:
     return f"$7$101${base64.b64encode(salt).decode()}${base64.b64encode(digest).decode()}"
 
 
-RULES = tuple([{"effect": "DENY", "action": "ALL", "filter": topic}] for topic in ("one/#", "two/#"))
+RULES = ([{"effect": "DENY", "action": "ALL", "filter": "one/#"}], [{"effect": "DENY", "action": "ALL", "filter": "two/#"}])
 ROLES = (["readonly"], ["readwrite"])
 TOPICS = (["one/#"], ["two/#"])
 HEADERS = ({"x-one": "1"}, {"x-two": "2"})
 LABELS = ({"mainstay-on-denied": "ignore", "team": "one"}, {"team": "two"})
-DELIVERY: Pairs = within("delivery", {
-    "batch_size": (5, 6), "batch_cutoff": ("2s", "3s"), "retry_attempts": (5, 6), "retry_interval": ("60s", "70s"),
-    "backlog_bytes": (2 << 20, 3 << 20), "full_backlog": ("HOLD_PUBLISHERS", "DROP_OLDEST"),
-})
+DELIVERY: Pairs = within(
+    "delivery",
+    {
+        "batch_size": (5, 6),
+        "batch_cutoff": ("2s", "3s"),
+        "retry_attempts": (5, 6),
+        "retry_interval": ("60s", "70s"),
+        "backlog_bytes": (2 << 20, 3 << 20),
+        "full_backlog": ("HOLD_PUBLISHERS", "DROP_OLDEST"),
+    },
+)
 KINDS = [
-    "broker", "broker with a log folder", "registry", "registry with a log folder", "device", "device login", "user", "role",
-    "route", "route for any login", "stream", "connection", "issuer of certificates", "issuer of devices", "issuer of JWTs",
-    "issuer by HTTP", "issuer by HTTP with a token", "issuer by MQTT", "webhook", "webhook with a token", "Kafka", "PostgreSQL",
+    "broker",
+    "broker with a log folder",
+    "registry",
+    "registry with a log folder",
+    "device",
+    "device login",
+    "user",
+    "role",
+    "route",
+    "route for any login",
+    "stream",
+    "connection",
+    "issuer of certificates",
+    "issuer of devices",
+    "issuer of JWTs",
+    "issuer by HTTP",
+    "issuer by HTTP with a token",
+    "issuer by MQTT",
+    "webhook",
+    "webhook with a token",
+    "Kafka",
+    "PostgreSQL",
     "bridge",
 ]
 
@@ -151,9 +180,14 @@ class Factory:
         self.client = self.ca.issue("CN=client")
         self.cas = (self.ca.pem().decode(), self.other_ca.pem().decode())
         certificate, key = (Path(file).read_text() for file in self.client.files())
-        self.tls: Pairs = within("tls", {
-            "ca_certificate": self.cas, "client_certificate": (certificate, certificate + self.cas[0]), "client_key": (key, key),
-        })
+        self.tls: Pairs = within(
+            "tls",
+            {
+                "ca_certificate": self.cas,
+                "client_certificate": (certificate, certificate + self.cas[0]),
+                "client_key": (key, key),
+            },
+        )
 
     @contextlib.contextmanager
     def create(self, kind: str) -> Iterator[FullObject]:
@@ -180,12 +214,16 @@ class Factory:
             key, selector = {"device_id": device}, ["--id", device]
             if kind == "device login":
                 reader = (f"{ACCESS}.GetDeviceLogin", key, "")
-                return FullObject(self.api, f"{ACCESS}.UpdateDeviceLogin", key, texts("name") | switches("disabled"), reader, "", selector)
+                return FullObject(
+                    self.api, f"{ACCESS}.UpdateDeviceLogin", key, texts("name") | switches("disabled"), reader, "", selector
+                )
             pairs["topic_aliases"] = ({"one": "$devices/{id}/events"}, {"two": "$devices/{id}/events"})
             return FullObject(self.api, f"{DEVICES}.Update", key, pairs, (f"{DEVICES}.Get", key, ""), "", selector)
         destination = texts("folder_id" if kind.endswith("log folder") else "log_group_id")
         pairs |= within("log_options", {"min_level": ("WARN", "ERROR")} | switches("disabled") | destination)
-        service, key = (BROKERS, {"broker_id": space.id}) if kind.startswith("broker") else (REGISTRIES, {"registry_id": space.id})
+        service, key = (
+            (BROKERS, {"broker_id": space.id}) if kind.startswith("broker") else (REGISTRIES, {"registry_id": space.id})
+        )
         return FullObject(self.api, f"{service}.Update", key, pairs, (f"{service}.Get", key, ""), "", ["--id", space.id])
 
     def access(self, kind: str, space: Space) -> FullObject:
@@ -193,10 +231,16 @@ class Factory:
         pairs = texts("description")
         if kind == "user":
             key = {"user_id": space.cli("user", "add", "one", "--no-password")["id"]}
-            pairs |= texts("name") | switches("disabled") | {
-                "rules": RULES, "roles": ROLES, "attributes": ({"site": "one"}, {"site": "two"}),
-                "passwords": ([{"hash": password_hash(b"one")}], [{"hash": password_hash(b"two")}]),
-            }
+            pairs |= (
+                texts("name")
+                | switches("disabled")
+                | {
+                    "rules": RULES,
+                    "roles": ROLES,
+                    "attributes": ({"site": "one"}, {"site": "two"}),
+                    "passwords": ([{"hash": password_hash(b"one")}], [{"hash": password_hash(b"two")}]),
+                }
+            )
             return FullObject(self.api, f"{ACCESS}.UpdateUser", key, pairs, (f"{ACCESS}.GetUser", key, ""), "user.", selector)
         if kind == "role":
             limits = dict.fromkeys(["max_connections", "messages_per_second", "bytes_per_second"], (5, 6))
@@ -224,13 +268,23 @@ class Factory:
             case "issuer of JWTs":
                 keys = tuple([{"public_key": text}, {"secret": "c2VjcmV0" * 6}] for text in self.cas)
                 claims = texts("issuer", "audience", "audience_claim", "acl_claim")
-                return fields | within("jwt", {"keys": keys, "jwks_url": self.urls("https://{}/keys"), "jwks_ca": self.cas} | claims)
+                return fields | within(
+                    "jwt", {"keys": keys, "jwks_url": self.urls("https://{}/keys"), "jwks_ca": self.cas} | claims
+                )
             case "issuer by MQTT":
                 return within("mqtt", service | {"url": self.urls("mqtts://{}")})
-        return {"login_field": ("clientid", "username")} | within("http", service | self.http(kind) | {
-            "request": ("POST_FORM", "GET"), "reply": ("JSON", "TEXT"), "cache": ("5s", "6s"), "cache_on_error": ("5s", "6s"),
-            "fields": tuple({name: "${username} ${password} ${clientid}"} for name in ("one", "two")),
-        })
+        return {"login_field": ("clientid", "username")} | within(
+            "http",
+            service
+            | self.http(kind)
+            | {
+                "request": ("POST_FORM", "GET"),
+                "reply": ("JSON", "TEXT"),
+                "cache": ("5s", "6s"),
+                "cache_on_error": ("5s", "6s"),
+                "fields": tuple({name: "${username} ${password} ${clientid}"} for name in ("one", "two")),
+            },
+        )
 
     def http(self, kind: str) -> Pairs:
         login = texts("bearer_token") if kind.endswith("with a token") else texts("username", "password")
@@ -238,10 +292,17 @@ class Factory:
 
     def consumer(self, kind: str, space: Space) -> FullObject:
         pairs = texts("description") | {"mqtt_topics": TOPICS}
-        kafka = self.tls | texts("username", "password") | switches("disable_idempotence", "allow_plaintext") | {
-            "bootstrap_servers": (self.servers[:1], self.servers[1:]), "format": ("RAW", "JSON"),
-            "sasl_mechanism": ("PLAIN", "SCRAM_SHA_256"), "max_request_bytes": (20_000, 30_000),
-        }
+        kafka = (
+            self.tls
+            | texts("username", "password")
+            | switches("disable_idempotence", "allow_plaintext")
+            | {
+                "bootstrap_servers": (self.servers[:1], self.servers[1:]),
+                "format": ("RAW", "JSON"),
+                "sasl_mechanism": ("PLAIN", "SCRAM_SHA_256"),
+                "max_request_bytes": (20_000, 30_000),
+            }
+        )
         if kind == "stream":
             key = {"space_id": space.id, "name": "one"}
             self.api.call(f"{STREAMS}.Create", key | {"mqtt_topics": ["#"], "max_age": "60s"})
@@ -250,20 +311,38 @@ class Factory:
         if kind == "connection":
             folder = {"folder_id": unique("folder")}
             return FullObject(
-                self.api, f"{INTEGRATIONS}.SetStreamConnection", folder | {"database": "one"}, within("kafka", kafka) | DELIVERY,
-                (f"{INTEGRATIONS}.ListStreamConnections", folder, "connections"), "",
+                self.api,
+                f"{INTEGRATIONS}.SetStreamConnection",
+                folder | {"database": "one"},
+                within("kafka", kafka) | DELIVERY,
+                (f"{INTEGRATIONS}.ListStreamConnections", folder, "connections"),
+                "",
                 ["--database", "one", "--folder-id", folder["folder_id"]],
             )
         targets = {
             "webhook": within("webhook", self.tls | self.http(kind) | texts("signing_secret") | {"format": ("PLAIN", "ARRAY")}),
             "Kafka": within("kafka", kafka | texts("topic")),
-            "PostgreSQL": within("postgres", self.tls | texts("table", "password") | {
-                "url": self.urls("postgres://user@{}/db?sslmode=verify-full"), "columns": (["one"], ["two"]),
-            }),
-            "bridge": within("mqtt", self.tls | texts("client_id", "username", "password") | {
-                "url": self.urls("mqtts://{}"), "inbound_topics": (["one/in/1"], ["one/in/2"]), "local_prefix": ("one/", "one/in/"),
-                "remote_prefix": ("one/", "two/"), "max_messages_per_second": (5, 6),
-            }),
+            "PostgreSQL": within(
+                "postgres",
+                self.tls
+                | texts("table", "password")
+                | {
+                    "url": self.urls("postgres://user@{}/db?sslmode=verify-full"),
+                    "columns": (["one"], ["two"]),
+                },
+            ),
+            "bridge": within(
+                "mqtt",
+                self.tls
+                | texts("client_id", "username", "password")
+                | {
+                    "url": self.urls("mqtts://{}"),
+                    "inbound_topics": (["one/in/1"], ["one/in/2"]),
+                    "local_prefix": ("one/", "one/in/"),
+                    "remote_prefix": ("one/", "two/"),
+                    "max_messages_per_second": (5, 6),
+                },
+            ),
         }
         pairs |= texts("name") | switches("connection_events") | DELIVERY | within("target", targets[kind.split()[0]])
         pairs |= {"mqtt_topics": (["one/in/a"], ["one/in/b"]), "transform": (".payload = 1", ".payload = 2")}
@@ -272,7 +351,9 @@ class Factory:
         self.api.call(f"{INTEGRATIONS}.Create", {"broker_id": space.id} | {path: first for path, (first, _) in pairs.items()})
         (created,) = self.api.call(f"{INTEGRATIONS}.List", {"broker_id": space.id}).integrations
         key = {"integration_id": created.id}
-        return FullObject(self.api, f"{INTEGRATIONS}.Update", key, pairs, (f"{INTEGRATIONS}.Get", key, ""), "", ["--id", created.id])
+        return FullObject(
+            self.api, f"{INTEGRATIONS}.Update", key, pairs, (f"{INTEGRATIONS}.Get", key, ""), "", ["--id", created.id]
+        )
 
 
 @contextlib.contextmanager

@@ -371,7 +371,7 @@ def test_invalid_settings_are_named(cluster, broker, service):
         ({"http": {"url": url, "headers": {"X-User": "${username}"}}}, "a header cannot have a placeholder"),
         ({"http": {"url": url, "timeout": "9s"}}, "spec.http.timeout: expected 0.1 to 8 seconds"),
         ({"http": {"url": url, "cache": "-1s"}}, "spec.http.cache: expected 0 to"),
-        ({"http": {"url": url, "bearerToken": "***"}}, "spec.http.bearer_token: it contains ***"),
+        ({"http": {"url": url, "bearerToken": "***"}}, "spec.http.bearer_token: there is no stored secret"),
         ({"http": {"url": url}, "loginField": "sub"}, "spec.login_field: expected username or clientid"),
         ({"http": {"url": url}, "attributeFields": {"a": "b"}}, "spec.attribute_fields"),
         ({"mqtt": {"url": url}}, "spec.mqtt.url: expected the scheme"),

@@ -750,7 +750,7 @@ def test_the_issuer_names_the_audience_claim(broker, serve_jwks):
     wait_for_log(broker, "the claim client_id does not contain")
     broker.cli("issuer", "set", "login", "--clear", "aud-claim")
     assert client.wait_closed() and code(broker, access) == BAD_CREDENTIAL
-    error = error_of(broker, secret(SECRET), trust={"audience": "", "audienceClaim": "client_id"})
+    error = error_of(broker, secret(SECRET), trust={"jwksUrl": "", "audience": "", "audienceClaim": "client_id"})
     assert "spec.jwt.audience_claim: requires audience" in error
 
 

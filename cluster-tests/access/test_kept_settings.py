@@ -1,6 +1,7 @@
 """`set` and `update` keep the checks that they do not name, as clients see it."""
 
-import signal
+import shutil
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -47,7 +48,21 @@ def refused(space, *arguments):
 
 
 def test_a_key_rotation_keeps_the_checks_of_claims(broker, keys):
-    broker.cli("issuer", "set", "sso", *keys[:2], "--iss", "sso", "--aud", "mqtt", "--acl-claim", "acl", "--create", "--role", "readwrite")
+    broker.cli(
+        "issuer",
+        "set",
+        "sso",
+        *keys[:2],
+        "--iss",
+        "sso",
+        "--aud",
+        "mqtt",
+        "--acl-claim",
+        "acl",
+        "--create",
+        "--role",
+        "readwrite",
+    )
     broker.client(login(broker))
     broker.cli("issuer", "set", "sso", *keys)
     assert broker.connect(login(broker, key=NEW_KEY, aud="billing")).code == BAD_CREDENTIAL
@@ -76,7 +91,9 @@ def test_json_keeps_an_absent_key_and_clears_an_empty_one(cluster, broker, keys)
     api, url = cluster.apis[0], f"/mainstay/v1/spaces/{broker.id}"
     broker.cli("issuer", "set", "sso", *keys, "--iss", "sso", "--aud", "mqtt", "--create")
     before = api.get(f"{url}/issuers/sso")["spec"]
-    after = api.good("POST", f"{url}/issuers/sso", {"spec": {"createLimit": 0, "description": "d", "jwt": {"issuer": ""}}})["spec"]
+    after = api.good("POST", f"{url}/issuers/sso", {"spec": {"createLimit": 0, "description": "d", "jwt": {"issuer": ""}}})[
+        "spec"
+    ]
     del before["createLimit"], before["jwt"]["issuer"]
     assert after == before | {"description": "d"}
     broker.cli("role", "set", "guest", "--rule", "allow read #", "--max-connections", "5")
@@ -84,8 +101,9 @@ def test_json_keeps_an_absent_key_and_clears_an_empty_one(cluster, broker, keys)
     assert (role.get("rules"), role["limits"]) == (None, {"maxConnections": "5"})
 
 
-def test_created_users_follow_the_roles_of_their_issuer_until_they_get_others(keys):
-    with Cluster(1) as cluster, Space(cluster) as broker:
+def test_created_users_follow_the_roles_of_their_issuer_until_they_get_others(keys, tmp_path):
+    with Cluster(1, default_timing=True) as cluster, Space(cluster) as broker:
+
         def set_role(role):
             broker.cli("issuer", "set", "sso", *keys, "--create", "--role", role)
             return [roles_of(broker, name) for name in ("pump", "valve", "ann")]
@@ -98,9 +116,14 @@ def test_created_users_follow_the_roles_of_their_issuer_until_they_get_others(ke
         assert set_role("sensor") == [["sensor"], ["readonly"], ["readwrite"]]
         assert pump.subscribe("other", "sensors/1") == [REFUSED, 1]
 
-        # The issuer happens to get the roles that valve was given. The restart reads that from a snapshot or the log.
+        # The issuer happens to get the roles that valve was given. The restore reads from a snapshot that they are its own.
         assert set_role("readonly") == [["readonly"], ["readonly"], ["readwrite"]]
-        cluster.restart(0, signal.SIGTERM)
+        data = cluster.data / "n0"
+        cluster.local("backup", "create", tmp_path / "backup")
+        cluster.kill()
+        shutil.rmtree(data)
+        subprocess.run([cluster.program, "backup", "restore", tmp_path / "backup", "--data", data], check=True, timeout=60)
+        cluster.start()
         assert set_role("readwrite") == [["readwrite"], ["readonly"], ["readwrite"]]
         broker.cli("user", "update", "valve", "--role", "readwrite")
         assert set_role("sensor") == [["sensor"], ["sensor"], ["readwrite"]]
@@ -113,7 +136,10 @@ def test_concurrent_changes_of_different_fields_all_take_effect(three_nodes):
         for number in range(10):
             # The first calls race to create a role, and the later ones to change it.
             role, value = f"{url}/role-{number % 5}", str(number + 1)
-            calls = [pool.submit(api.good, "POST", role, {"limits": {name: value}}) for api, name in zip(three_nodes.apis, limits, strict=True)]
+            calls = [
+                pool.submit(api.good, "POST", role, {"limits": {name: value}})
+                for api, name in zip(three_nodes.apis, limits, strict=True)
+            ]
             for call in calls:
                 call.result()
             assert three_nodes.apis[0].get(role)["limits"] == dict.fromkeys(limits, value)
@@ -145,7 +171,9 @@ def test_a_secret_does_not_follow_an_issuer_to_another_server(broker, service, t
 
 
 def test_a_login_service_still_gets_the_secrets_after_another_change(broker, service):
-    broker.cli("issuer", "set", "backend", "--http", f"{service.url}?key=k", "--bearer-token", "t", "--header", "X-One=1", "--create")
+    broker.cli(
+        "issuer", "set", "backend", "--http", f"{service.url}?key=k", "--bearer-token", "t", "--header", "X-One=1", "--create"
+    )
     broker.cli("issuer", "set", "backend", "--header", "X-Two=2", "--timeout", "8s")
     broker.client(broker.login("ann", password_of("ann")))
     (request,) = service.requests
@@ -174,7 +202,9 @@ def test_the_commands_keep_settings_on_a_node_that_ignores_masks(cluster, keys):
     with Cluster(1, program=released_binary(LATEST)) as old:
         old.program = cluster.program
         broker = Space(old, labels={"mainstay-full-queue": "hold"})
-        before = broker.cli("issuer", "set", "sso", *keys[:2], "--aud", "mqtt", "--acl-claim", "acl", "--create", "--role", "readonly")
+        before = broker.cli(
+            "issuer", "set", "sso", *keys[:2], "--aud", "mqtt", "--acl-claim", "acl", "--create", "--role", "readonly"
+        )
         assert broker.cli("issuer", "set", "sso", *keys[2:]) == before
         assert broker.cli("issuer", "set", "sso", "--description", "d")["spec"] == before["spec"] | {"description": "d"}
         rules = broker.cli("role", "set", "guest", "--rule", "deny read secret")["rules"]

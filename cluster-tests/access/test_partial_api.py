@@ -34,7 +34,9 @@ REPLACING = {
     "mainstay.v1.FleetService.Import": "each item is a complete resource, as an export has it",
 }
 REPLACING_WITHOUT_MASK = {
-    **dict.fromkeys([f"{one}.Update" for one in (BROKERS, REGISTRIES, DEVICES)], "Yandex IoT Core defines an empty mask as all fields"),
+    **dict.fromkeys(
+        [f"{one}.Update" for one in (BROKERS, REGISTRIES, DEVICES)], "Yandex IoT Core defines an empty mask as all fields"
+    ),
     f"{ACCESS}.SetRoute": "Protobuf does not send false, so a request that closes a route would otherwise leave it open",
 }
 # A method that takes only the key of an object, and the field that it changes.
@@ -81,7 +83,8 @@ def test_every_changing_method_is_covered_with_all_its_fields(factory):
         assert set(paths_of(factory.api.methods[method].input_type)) - paths - set(NOT_SETTINGS) == set(), method
     listed = {*covered, *REPLACING, *(method for _, methods in ONE_FIELD for method in methods)}
     changing = {
-        name for name, method in factory.api.methods.items()
+        name
+        for name, method in factory.api.methods.items()
         if not WHOLE_OBJECTS.search(name) and method.name not in WITHOUT_SETTINGS.get(method.containing_service.name, "").split()
     }
     assert changing == listed
