@@ -1,8 +1,34 @@
-"""The changelog's upgrade steps that released data needs. check_data.py takes them, and then demands the old results."""
+"""The changelog's upgrade steps that released data needs. check_data.py takes them, and then demands the old results.
+
+`third` and `fourth` are the parts `format_3` and `format_4` of a manifest."""
 
 from check_data import Subject
-from check_format3 import call
+from check_format3 import V1, call
 from check_format5 import Json
+
+
+def forget_slash_warning(third: Json) -> None:
+    """0.7.0: a `/` in a name reaches no other login's topics, so an issuer that admits one has no warning."""
+    for view in third["views"]:
+        for item in view["items"].values():
+            if "warnings" in item:
+                item["warnings"] = [text for text in item["warnings"] if not text.startswith("it admits names with /")] or None
+
+
+def allow_literal_names(cluster: Subject, third: Json) -> None:
+    """0.7.0: `${username}` allows nothing to a name with `/`, so such a user needs a rule with its literal name."""
+    for user in cluster.all(f"{V1}/spaces/{third['space']}/users", "users"):
+        if user.get("name", "").startswith("датчик:"):
+            rules = [*user["rules"], {"effect": "ALLOW", "action": "PUBLISH", "filter": f"own/{user['name']}/${{clientid}}"}]
+            call(cluster, "PATCH", f"/users/{user['id']}", {"updateMask": "rules", "user": {"rules": rules}})
+
+
+def keep_roles_of_created_users(cluster: Subject, third: Json) -> None:
+    """0.7.0: a created user follows its issuer's roles unless it has others. The next applied file removes those."""
+    for view in third["views"]:
+        for user in view["items"].values():
+            if view["field"] == "users" and user.get("roles") == ["in-use"] and user["name"] == "created":
+                call(cluster, "PATCH", f"/users/{user['id']}", {"updateMask": "roles", "user": {"roles": ["in-use", "kept"]}})
 
 
 def name_payloads(cluster: Subject, fourth: Json) -> None:
@@ -10,7 +36,6 @@ def name_payloads(cluster: Subject, fourth: Json) -> None:
     for one in fourth["republished"]:
         if one["name"].startswith("implied-"):
             path = f"/integrations/{one['id']}"
-            stored = call(cluster, "GET", path)["transform"]
-            corrected = stored.replace("then {$topic}\n", "then {$topic, payload}\n")
+            corrected = call(cluster, "GET", path)["transform"].replace("then {$topic}\n", "then {$topic, payload}\n")
             corrected = corrected.replace("del(.payload) | .topic = $topic", "empty")
             call(cluster, "PATCH", path, {"updateMask": "transform", "transform": corrected})
