@@ -328,6 +328,8 @@ def test_no_method_acts_for_a_revoked_token_on_a_node_that_missed_the_revocation
         until("n1 is removed", lambda: stale.call("RemoveMember", removal, cluster.token)[0] == "OK", 60, 0.2)
         stale.good("LeaveCluster", **departure)
         assert not cluster.panics()
+        # A shutdown would wait for the node that is leaving.
+        cluster.kill()
 
 
 def test_a_long_poll_gets_no_message_from_after_the_revocation(cluster):
