@@ -274,10 +274,3 @@ def test_a_tenant_may_not_apply_and_does_not_attract_the_file(cluster: Cluster) 
     cluster.apis[0].broker("a-tenant", "mine")
     assert "several folders" in attempt(cluster, text)[2]
     assert apply(cluster, f'folder = "{cluster.folder_id}"\n{text}') == []
-
-
-def test_the_last_device_that_leaves_a_pruned_registry_is_a_warning(cluster: Cluster) -> None:
-    head = f'folder = "{cluster.folder_id}"\n[[registry]]\nname = "{unique("fleet")}"\nprune = true\n'
-    assert "warning" not in attempt(cluster, head + '[[registry.device]]\nname = "pump"\n')[2]
-    status, _, err = attempt(cluster, head)
-    assert status == 0 and "does not list 1 device, which can still log in" in err, err

@@ -8,6 +8,7 @@ from login_service import allow
 from test_apply import apply, attempt, ids
 from test_seed import code
 
+from support import pki
 from support.cluster import Cluster, binary
 from support.ports import free_port
 from support.released import released_binary
@@ -57,30 +58,90 @@ def test_what_an_issuer_created_is_neither_widened_nor_kept_in_silence(cluster, 
     broker = ids(cluster, text)[name]
     assert code(cluster, f"{broker}/early", "p") == 0
     text = text.replace('["readwrite"]', '["sensor"]')
-    assert "1 user that it created keep readwrite" in warnings(cluster, text)
+    assert not warnings(cluster, text) and user(cluster, name, "early")["roles"] == ["sensor"]
     assert code(cluster, f"{broker}/late", "p") == 0
     for disabled in ("true", "false"):
         apply(cluster, f'{text}[[broker.user]]\nname = "late"\ndisabled = {disabled}')
     assert user(cluster, name, "late")["roles"] == ["sensor"]
+    renamed = text.replace('"backend"', '"renamed"').replace('["sensor"]', '["readonly"]')
     for _ in range(2):
-        assert "keep readwrite if another issuer admits them" in warnings(cluster, text.replace('"backend"', '"renamed"'))
+        assert "keep sensor if another issuer admits them" in warnings(cluster, renamed)
 
 
-def test_an_issuer_that_loses_a_check_causes_a_warning(cluster):
-    text = head()[1] + f'[[broker.issuer]]\nname = "i"\njwt.keys = [{{ secret = "{"a2tr" * 12}" }}]\n'
-    assert not warnings(cluster, text + 'jwt.audience = "mqtt"\njwt.acl_claim = "acl"')
-    assert "it loses jwt.acl_claim, jwt.audience" in warnings(cluster, text)
+def test_a_listed_user_keeps_the_roles_of_its_table_when_its_issuer_gets_others(cluster, service):
+    (name, text), service.reply = head(), allow()
+    text += f'[[broker.issuer]]\nname = "backend"\nhttp.url = "{service.url}"\ncreate_limit = 9\nroles = ["sensor"]\n'
+    broker = ids(cluster, text)[name]
+    assert [code(cluster, f"{broker}/{login}", "p") for login in ("listed", "unlisted")] == [0, 0]
+    text = text.replace('["sensor"]', '["readwrite"]') + '[[broker.user]]\nname = "listed"\nroles = ["sensor"]'
+    assert apply(cluster, text) == [f"updated issuer {name}/backend"] and apply(cluster, text) == []
+    assert [user(cluster, name, login)["roles"] for login in ("listed", "unlisted")] == [["sensor"], ["readwrite"]]
+
+
+JWT = f'[[broker.issuer]]\nname = "x"\njwt.keys = [{{ secret = "{"a2tr" * 12}" }}]\n'
+JWKS = '[[broker.issuer]]\nname = "x"\njwt.jwks_url = "https://127.0.0.1:1/"\njwt.issuer = "i"\njwt.audience = "a"\n'
+HTTP = '[[broker.issuer]]\nname = "x"\nhttp.url = "https://127.0.0.1:1/"\n'
+MQTT = '[[broker.issuer]]\nname = "x"\nmqtt.url = "mqtts://127.0.0.1:1"\n'
+LIMITED = '[[broker.role]]\nname = "x"\nrules = []\n'
+HOOK = '[[broker.integration]]\nname = "x"\nmqtt_topics = ["#"]\ntarget.webhook.url = "http://127.0.0.1:1/"\n'
+FIELDS = '{ user = "${username}", password = "${password}", tenant = "a" }'
+
+
+@pytest.mark.parametrize("table, key, restricting, lifting", [
+    (JWT, "jwt.issuer", '"login"', '""'),
+    (JWT, "jwt.audience", '"mqtt"', '""'),
+    (JWT + 'jwt.audience = "mqtt"\n', "jwt.audience_claim", '"azp"', '""'),
+    (JWT, "jwt.acl_claim", '"acl"', '""'),
+    (JWT, "strict_attributes", "true", "false"),
+    (JWT, "login_field", '"email"', '"sub"'),
+    (JWT, "attribute_fields", '{ room = "room" }', "{}"),
+    (JWT, "devices", "true", "false"),
+    (JWKS, "jwt.jwks_ca", "CA", '""'),
+    (HTTP, "http.cache", '"0s"', '"60s"'),
+    (HTTP, "http.fields", FIELDS, "{}"),
+    (HTTP, "http.tls.ca_certificate", "CA", '""'),
+    (MQTT, "mqtt.tls.ca_certificate", "CA", '""'),
+    (LIMITED + JWT, "roles", '["x"]', "[]"),
+    (LIMITED + '[[broker.user]]\nname = "x"\nrules = ["allow all $devices/#"]\n', "roles", '["x"]', "[]"),
+    (LIMITED, "max_connections", "5", "0"),
+    (LIMITED, "messages_per_second", "5", "0"),
+    (LIMITED, "bytes_per_second", "5000", "0"),
+    (HOOK, "transform", '"strict | del(.payload.pin)"', '""'),
+], ids=lambda value: value if value.replace("_", "").replace(".", "").isalpha() else "")
+def test_only_a_written_value_lifts_a_restriction(cluster, tmp_path, table, key, restricting, lifting):
+    text = f'[[registry]]\nname = "{unique("registry")}"\n{table.replace("[[broker.", "[[registry.")}'
+    restricting = json.dumps(pki.root(tmp_path).pem().decode()) if restricting == "CA" else restricting
+    apply(cluster, f"{text}{key} = {restricting}")
+    status, out, said = attempt(cluster, text)
+    assert status == 0 and out.startswith("0 created, 0 updated"), out + said
+    assert "it keeps" in said and key in said
+    assert [change.split()[0] for change in apply(cluster, f"{text}{key} = {lifting}")] == ["updated"]
+    assert not warnings(cluster, text)
+
+
+def test_a_rotated_key_leaves_the_checks_of_its_issuer(cluster):
+    name, text = head()
+    apply(cluster, text + JWT + 'jwt.audience = "mqtt"\njwt.aclClaim = "acl"')
+    rotated = text + JWT.replace("a2tr", "bGxs")
+    assert apply(cluster, rotated, "--dry-run") == [f"updated issuer {name}/x", "  changes jwt.keys"]
+    assert apply(cluster, rotated + 'jwt.aclClaim = ""', "--dry-run")[1] == "  changes jwt.acl_claim, jwt.keys"
+
+
+def test_an_error_names_the_keys_that_were_kept(cluster):
+    text = f'[[registry]]\nname = "{unique("registry")}"\n{JWT.replace("broker", "registry")}'
+    apply(cluster, text + "devices = true")
+    status, _, error = attempt(cluster, text + 'roles = ["readonly"]')
+    assert status == 1 and "the issuer keeps devices, which its table omits" in error, error
 
 
 def test_a_credential_that_outlives_its_line_causes_a_warning(cluster):
     name = unique("registry")
     text = f'[[registry]]\nname = "{name}"\nprune = true\npassword = "p"\n[[registry.user]]\nname = "u"\npassword = "p"\n'
     text += '[[registry.device]]\nname = "d"\npassword = "p"\n'
-    assert not warnings(cluster, text + '[[registry.device]]\nname = "gone"\npassword = "p"\n')
+    assert not warnings(cluster, text)
     said = warnings(cluster, text.replace('password = "p"\n', ""))
     for table in (f'registry "{name}"', f'user "{name}/u"', f'device "{name}/d"'):
         assert f"{table}: the file gives no password, and the stored one still logs in" in said
-    assert "does not list 1 device" in said
 
 
 def test_a_dry_run_names_the_keys_and_no_value(cluster):

@@ -6,6 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use clap::builder::NonEmptyStringValueParser;
 use mainstay_api::context::audit;
 use mainstay_client::{
     output::{Error, Printer, Value, escape},
@@ -31,6 +32,9 @@ pub(super) struct Apply {
     /// Check the file and list the changes, but write nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Make the changes only if they are still those of the dry run that printed this ID.
+    #[arg(long, value_name = "ID", conflicts_with_all = ["dry_run", "wait_watched"], value_parser = NonEmptyStringValueParser::new())]
+    plan: Option<String>,
     /// Write nothing, and wait up to 2 minutes until the nodes have applied this text as their watched file.
     #[arg(long, conflicts_with = "dry_run")]
     wait_watched: bool,
@@ -50,6 +54,7 @@ pub(super) async fn run(options: &Apply, printer: &Printer) -> Result<(), Failur
         // A node of an earlier release ignores `check_watched`.
         dry_run: dry_run || options.wait_watched,
         check_watched: options.wait_watched,
+        plan_id: options.plan.clone().unwrap_or_default(),
     };
     let deadline = Instant::now() + WATCHED_TIMEOUT;
     let mut response: ApplyResponse = loop {
@@ -75,7 +80,14 @@ pub(super) async fn run(options: &Apply, printer: &Printer) -> Result<(), Failur
     for warning in &response.warnings {
         logging::plain_line(&format!("warning: {warning}"));
     }
-    Ok(print(&response, dry_run, printer)?)
+    print(&response, dry_run, printer)?;
+    if !response.changes.is_empty() && !response.plan_id.is_empty() {
+        let id = escape::text(&response.plan_id);
+        logging::plain_line(&format!(
+            "to make exactly these changes, replace --dry-run with --plan {id}"
+        ));
+    }
+    Ok(())
 }
 
 fn read(path: &Path) -> io::Result<String> {
@@ -108,7 +120,7 @@ fn print(response: &ApplyResponse, dry_run: bool, printer: &Printer) -> Result<(
     );
     let value = record!(response =>
         changes = changes, created = created, updated = updated, deleted = deleted, unchanged = i64::from(unchanged),
-        warnings, dry_run = dry_run,
+        warnings, dry_run = dry_run, plan_id,
     );
     printer.report(value, &text)
 }

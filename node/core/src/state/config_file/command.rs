@@ -62,6 +62,7 @@ pub(crate) struct FileLock {
 pub enum ObjectChange {
     /// The file lists the object, which cancels what is deferred for it.
     Write(Vec<Edit>),
+    /// Deletes the object, or defers that. A device is only disabled, from feature level 11.
     Prune,
 }
 

@@ -21,6 +21,16 @@ pub struct ManagedObjects {
     pub pruned: OrdSet<SpaceId>,
     pub edited: OrdMap<ObjectKey, Arc<HandEdit>>,
     pub deferred: OrdMap<ObjectKey, Deferral>,
+    /// By registry, the devices that any file has listed. Needs feature level 11.
+    devices: OrdMap<ResourceId, OrdMap<ResourceId, FileDevice>>,
+}
+
+/// A device that belongs to a file, so that pruning may disable it. New variants go to the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FileDevice {
+    Listed,
+    /// Pruning has disabled it, and a file that lists it again enables it.
+    Pruned,
 }
 
 /// An object that differs from the watched file.
@@ -64,9 +74,32 @@ pub enum Record {
     Pruned(SpaceId),
     Edited(ObjectKey, Arc<HandEdit>),
     Deferred(ObjectKey, Deferral),
+    Device {
+        registry: ResourceId,
+        id: ResourceId,
+        state: FileDevice,
+    },
 }
 
 impl ManagedObjects {
+    pub fn device(&self, registry: &ResourceId, id: &ResourceId) -> Option<FileDevice> {
+        self.devices.get(registry)?.get(id).copied()
+    }
+
+    pub(crate) fn set_device(&mut self, registry: ResourceId, id: ResourceId, state: FileDevice) {
+        self.devices.entry(registry).or_default().insert(id, state);
+    }
+
+    pub(crate) fn forget_device(&mut self, registry: &ResourceId, id: &ResourceId) {
+        if let Some(devices) = self.devices.get_mut(registry) {
+            devices.remove(id);
+        }
+    }
+
+    pub(crate) fn forget_registry(&mut self, registry: &ResourceId) {
+        self.devices.remove(registry);
+    }
+
     pub(crate) fn records(&self) -> impl Iterator<Item = Record> {
         let listed = self.listed.iter();
         let listed = listed.map(|(key, omitted)| Record::Listed(key.clone(), *omitted));
@@ -74,10 +107,18 @@ impl ManagedObjects {
         let edited = edited.map(|(key, edit)| Record::Edited(key.clone(), Arc::clone(edit)));
         let deferred = self.deferred.iter();
         let deferred = deferred.map(|(key, deferral)| Record::Deferred(key.clone(), *deferral));
+        let devices = self.devices.iter().flat_map(|(&registry, devices)| {
+            devices.iter().map(move |(&id, &state)| Record::Device {
+                registry,
+                id,
+                state,
+            })
+        });
         listed
             .chain(self.pruned.iter().copied().map(Record::Pruned))
             .chain(edited)
             .chain(deferred)
+            .chain(devices)
     }
 
     pub(crate) fn restore(&mut self, record: Record) {
@@ -86,6 +127,11 @@ impl ManagedObjects {
             Record::Pruned(space) => _ = self.pruned.insert(space),
             Record::Edited(key, edit) => _ = self.edited.insert(key, edit),
             Record::Deferred(key, deferral) => _ = self.deferred.insert(key, deferral),
+            Record::Device {
+                registry,
+                id,
+                state,
+            } => self.set_device(registry, id, state),
         }
     }
 }

@@ -8,7 +8,7 @@ mod watched_file;
 
 pub(crate) use command::FileLock;
 pub use command::{FileCommand, ObjectChange};
-pub use managed::{Deferral, HandEdit, ManagedObjects, Record};
+pub use managed::{Deferral, FileDevice, HandEdit, ManagedObjects, Record};
 pub use object::{ObjectKey, ObjectValues, OmittedKeys};
 pub use watched_file::{
     AppliedVersion, Digest, FileCopy, NodeFile, NodeReport, Start, VersionState, WatchedFile,

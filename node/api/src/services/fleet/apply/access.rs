@@ -7,7 +7,7 @@ use futures_util::future::try_join_all;
 use mainstay_core::{
     ids::{ResourceId, SpaceId},
     state::catalog::{
-        AccessEdit, IdentityUpdate, Resource, ResourceParent, SerialHash, Trust, UserRole,
+        AccessEdit, Catalog, IdentityUpdate, Resource, ResourceParent, SerialHash, Trust, UserRole,
     },
     state::config_file::{Deferral, ObjectKey, OmittedKeys},
 };
@@ -47,9 +47,10 @@ impl Planner<'_> {
                     messages_per_second: table.messages_per_second,
                     bytes_per_second: table.bytes_per_second,
                 }),
+                ..Default::default()
             };
             self.document.reader.check(&request)?;
-            let (role, limits) = access::role(&self.before, &request)?;
+            let (role, mut limits) = access::role(&self.before, &request)?;
             check_unique(names.insert(&table.name))?;
             // Setting a built-in role is refused, rather than reported as done before.
             let exists = self.trial.catalog().role(&space.id, &table.name).is_some()
@@ -59,6 +60,7 @@ impl Planner<'_> {
                 None,
                 exists,
             ) {
+                self.keep_role_limits(space.id, &table.name, &mut limits);
                 self.edit_access(AccessEdit::set_role(space.id, role, limits))?;
             }
         }
@@ -115,7 +117,7 @@ impl Planner<'_> {
                 {
                     self.keep_issued(space, table, &mut user);
                 }
-                self.keep_restrictions(space.id, table, &mut user);
+                self.keep_user_restrictions(space.id, table, &mut user);
                 self.edit_access(match present {
                     Some(present) => AccessEdit::UpdateIdentity {
                         update: user,
@@ -143,35 +145,63 @@ impl Planner<'_> {
             let mut issuers = self.trial.catalog().issuers(&space.id);
             let known = issuers.find(|one| *one.name == *name).cloned();
             drop(issuers);
-            let spec = access::with_defaults(&spec, known.as_deref());
-            let policy = |is_trusted: bool| self.context.options().targets.policy(is_trusted);
-            let settings = access::issuer_settings(space.id, &spec, None, true, &policy)?;
+            let mut spec = access::with_defaults(&spec, known.as_deref());
+            let context = self.context;
+            let policy = |is_trusted: bool| context.options().targets.policy(is_trusted);
+            let settings = |spec: &_| access::issuer_settings(space.id, spec, None, true, &policy);
+            let mut kept = Vec::new();
+            if let Some(stored) = known.as_deref().filter(|_| self.mode == Mode::Apply) {
+                let written = settings(&spec)?;
+                kept = self.keep_issuer_checks(space.id, (table, &written), stored, &mut spec);
+            }
+            let settings = settings(&spec).map_err(|error| name_kept_keys(error, &kept))?;
             let crl = crl
                 .map(|crl| revocations(crl, &settings.trust))
                 .transpose()?;
-            let options = access::issuer_options(&self.before, &spec)?;
+            let options = access::issuer_options(&self.before, &spec)
+                .map_err(|error| name_kept_keys(error, &kept))?;
             check_unique(names.insert(name.to_owned()))?;
             let known = known.map(|one| one.id);
             let id = known.map_or_else(new_id, Ok)?;
             let object = ObjectKey::Issuer(space.id, name.into());
             if self.begin_table(object.clone(), Some(id), known.is_some()) {
-                let issuer = (id, name.into());
+                let (issuer, catalog) = ((id, name.into()), self.trial.catalog().clone());
                 self.edit_access(AccessEdit::set_issuer(
                     space.id, issuer, None, settings, options,
                 ))?;
-                self.warn_of_dropped_checks(space.id, id);
-                let issuer = self.trial.catalog().issuer(&space.id, &id);
-                self.warn_of_step(
-                    issuer
-                        .and_then(|one| access::name_warning(one))
-                        .map(str::to_owned),
-                );
+                self.restore_listed_roles(space, &catalog)?;
             }
             if let Some(crl) = crl {
                 if self.mode == Mode::Seed {
                     self.begin(Action::Created, object, name, Some(id)).kind = "crl";
                 }
                 self.revoke(space.id, id, crl)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// An issuer passes new roles on to the users that it created, but the table of such a user has the last word. The edits
+    /// join the issuer's step, which is one command, so the user never has the issuer's roles. `before` is from before that step.
+    fn restore_listed_roles(&mut self, space: Space<'_>, before: &Catalog) -> Result<(), Status> {
+        let tables = space.tables.user.iter();
+        for table in tables.filter(|table| table.roles.is_some() || table.rules.is_some()) {
+            let Some(id) = before.login_named(&space.id, &table.name) else {
+                continue;
+            };
+            if let Some((old, new)) = before.identity(&id).zip(self.trial.catalog().identity(&id))
+                && old.settings.roles != new.settings.roles
+            {
+                let update = IdentityUpdate {
+                    id,
+                    settings: old.settings.clone(),
+                    description: None,
+                    passwords: None,
+                };
+                self.edit_access(AccessEdit::UpdateIdentity {
+                    update,
+                    expected: None,
+                })?;
             }
         }
         Ok(())
@@ -252,61 +282,6 @@ impl Planner<'_> {
                     entry.or_insert_with(|| Arc::clone(value));
                 }
             }
-        }
-    }
-
-    /// A key that is omitted, as in a truncated file, must not widen the permissions of an existing user.
-    fn keep_restrictions(&mut self, space: SpaceId, table: &User, user: &mut IdentityUpdate) {
-        let catalog = self.trial.catalog().clone();
-        let Some(stored) = catalog.identity(&user.id) else {
-            return;
-        };
-        let (old, new, mut kept) = (&stored.settings, &mut user.settings, Vec::new());
-        if table.rules.is_none() && !stored.granted.has_rules {
-            // Without roles, its rules are all that it has. With them, only the deny rules restrict it.
-            let rules = old
-                .rules
-                .iter()
-                .filter(|rule| table.roles.is_none() || !rule.is_allowed);
-            new.rules = rules.cloned().collect();
-            kept.extend(
-                new.rules
-                    .iter()
-                    .map(|rule| format!("the rule {:?}", rule.to_string())),
-            );
-        }
-        if table.roles.is_none() && table.rules.is_none() && new.roles != old.roles {
-            new.roles.clone_from(&old.roles);
-            kept.push(format!("the roles {:?} instead of readwrite", old.roles));
-        }
-        // A deny rule with an attribute that is missing matches nothing.
-        let roles = new
-            .roles
-            .iter()
-            .filter_map(|name| catalog.role(&space, name));
-        let rules = Vec::from_iter(
-            roles
-                .flat_map(|role| &role.rules)
-                .chain(&new.rules)
-                .filter(|rule| !rule.is_allowed),
-        );
-        for (name, value) in &old.attributes {
-            let placeholder = format!("${{attr.{name}}}");
-            if !new.attributes.contains_key(name)
-                && rules
-                    .iter()
-                    .any(|rule| rule.filter.as_str().contains(&placeholder))
-            {
-                new.attributes.insert(Arc::clone(name), Arc::clone(value));
-                kept.push(format!("the attribute {name}"));
-            }
-        }
-        if !kept.is_empty() {
-            let text = format!(
-                "it keeps {}, since an omitted key never widens permissions; give roles, rules and attributes to change that",
-                kept.join(", ")
-            );
-            self.warn("user", &table.name, &text);
         }
     }
 
@@ -416,6 +391,18 @@ pub(super) fn is_built_in(space: SpaceId, role: &str) -> bool {
     UserRole::built_in(&space)
         .iter()
         .any(|one| *one.name == *role)
+}
+
+/// The cause of an error may be a value that is not in the file.
+fn name_kept_keys(error: Status, kept: &[String]) -> Status {
+    if kept.is_empty() {
+        return error;
+    }
+    let (cause, kept) = (error.message(), kept.join(", "));
+    Status::new(
+        error.code(),
+        format!("{cause}; the issuer keeps {kept}, which its table omits"),
+    )
 }
 
 fn revocations(crl: &str, trust: &Trust) -> Result<Revocations, Status> {

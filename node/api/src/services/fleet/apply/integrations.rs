@@ -16,7 +16,7 @@ use tonic::Status;
 
 use super::{
     place::Place,
-    planner::{Planner, Space},
+    planner::{Mode, Planner, Space},
 };
 use crate::{
     context::{api_context::new_id, prose::counted},
@@ -31,7 +31,7 @@ impl Planner<'_> {
         for (index, table) in space.tables.integration.iter().enumerate() {
             self.place = space.place.child("integration", index);
             let rules = self.settings_rules()?;
-            let request: CreateIntegrationRequest = self.document.reader.read(table)?;
+            let mut request: CreateIntegrationRequest = self.document.reader.read(table)?;
             if !request.registry_id.is_empty() || !request.broker_id.is_empty() {
                 let message = "expected no registry_id or broker_id: its place in the file decides";
                 return Err(Status::invalid_argument(message));
@@ -47,12 +47,17 @@ impl Planner<'_> {
                 .named(&space.id, &request.name)
                 .cloned();
             let id = present.as_ref().map_or_else(new_id, |one| Ok(one.id))?;
-            let settings = rules.integration(id, space.id, &request)?;
+            if let Some(present) = present.as_ref().filter(|_| self.mode == Mode::Apply) {
+                let stored = transform::program(&present.settings.target);
+                self.keep_transform((&request.name, table), &mut request.transform, stored);
+            }
+            let mut settings = rules.integration(id, space.id, &request)?;
             let object = ObjectKey::Integration(space.id, request.name.as_str().into());
             if !self.begin_table(object, Some(id), present.is_some()) {
                 continue;
             }
             if let Some(present) = &present {
+                transform::keep_program(&mut settings.target, &present.settings.target);
                 check_not_partitioned(&self.trial, present, &settings)?;
             }
             let stored = present

@@ -9,7 +9,7 @@ use std::{
 use mainstay_core::{
     ids::{ResourceId, SpaceId},
     state::{
-        catalog::{Resource, ResourceParent, Trust},
+        catalog::{Resource, ResourceParent},
         config_file::OmittedKeys,
         replica::Replica,
     },
@@ -49,62 +49,12 @@ impl Planner<'_> {
         }
     }
 
-    /// The keys of an issuer that restrict its logins have no such default, so a truncated table lifts them.
-    pub(super) fn warn_of_dropped_checks(&mut self, space: SpaceId, id: ResourceId) {
-        let checks = |state: &Replica| {
-            let issuer = state.catalog().issuer(&space, &id)?;
-            let jwt = match &issuer.settings.trust {
-                Trust::Jwt(jwt) => Some(jwt),
-                _ => None,
-            };
-            let keys = [
-                ("jwt.issuer", jwt.is_some_and(|jwt| !jwt.issuer.is_empty())),
-                (
-                    "jwt.audience",
-                    jwt.is_some_and(|jwt| !jwt.audience.is_empty()),
-                ),
-                ("jwt.acl_claim", issuer.options.acl_claim.is_some()),
-                ("strict_attributes", issuer.options.has_strict_attributes),
-            ];
-            let keys = keys
-                .into_iter()
-                .filter_map(|(key, is_set)| is_set.then_some(key));
-            Some((Arc::clone(&issuer.name), BTreeSet::from_iter(keys)))
-        };
-        if let Some(((name, old), (_, new))) = checks(&self.before).zip(checks(&self.trial))
-            && !old.is_subset(&new)
-        {
-            let keys = Vec::from_iter(old.difference(&new).copied()).join(", ");
-            self.warn(
-                "issuer",
-                &name,
-                &format!("it loses {keys}, and so admits or permits more"),
-            );
-        }
-    }
-
     pub(super) fn warn_of_leftovers(&mut self, space: Space<'_>) {
         self.warn_of_created_users(space);
         self.warn_of_unreadable(space.id);
-        if !self.prunes(space) {
-            return;
-        }
-        let (catalog, parent) = (self.trial.catalog(), ResourceParent::Device(space.id.id()));
-        let devices = catalog.list(&parent, None);
-        let unlisted = devices
-            .filter(|one| !self.resources.contains(&one.id))
-            .count();
-        if unlisted > 0 {
-            let text = format!(
-                "registry {:?}: the file does not list {}, which can still log in: pruning deletes no device",
-                self.space_name,
-                counted(unlisted, "device")
-            );
-            self.plan.warnings.push(text);
-        }
     }
 
-    /// The users that an issuer has created keep the roles and passwords that they got.
+    /// The users that a deleted issuer has created keep their roles and passwords.
     fn warn_of_created_users(&mut self, space: Space<'_>) {
         let (before, catalog) = (self.before.catalog().clone(), self.trial.catalog().clone());
         if before.issuers(&space.id).next().is_none() {
@@ -117,21 +67,18 @@ impl Planner<'_> {
             let Some((identity, issuer)) = catalog
                 .identity(&user.id)
                 .and_then(|one| Some((one, one.created_by?)))
+                .filter(|(_, issuer)| catalog.issuer(&space.id, issuer).is_none())
             else {
                 continue;
             };
             let mut roles = identity.settings.roles.clone();
-            let creator = catalog.issuer(&space.id, &issuer);
-            match creator {
-                Some(creator) => roles.retain(|role| !creator.settings.roles.contains(role)),
-                // Any other issuer can admit the user.
-                None => roles.retain(|role| {
-                    issuers
-                        .iter()
-                        .any(|other| !other.settings.roles.contains(role))
-                }),
-            }
-            let loses_issuer = creator.is_none() && before.issuer(&space.id, &issuer).is_some();
+            // Any other issuer can admit the user.
+            roles.retain(|role| {
+                issuers
+                    .iter()
+                    .any(|other| !other.settings.roles.contains(role))
+            });
+            let loses_issuer = before.issuer(&space.id, &issuer).is_some();
             let is_kept = !roles.is_empty() || loses_issuer && !user.passwords.is_empty();
             if is_kept
                 && !identity.settings.is_disabled
@@ -147,17 +94,12 @@ impl Planner<'_> {
                 .issuer(&space.id, &id)
                 .map_or("(deleted)", |issuer| &issuer.name);
             let (users, roles) = (counted(users, "user"), Vec::from_iter(roles).join(", "));
-            let advice = "list them in the file, or change them by hand";
-            let text = match catalog.issuer(&space.id, &id) {
-                Some(_) => format!(
-                    "its roles apply only to new users, and {users} that it created keep {roles}; {advice}"
-                ),
-                None if roles.is_empty() => {
-                    format!("{users} that it created can still log in with their stored passwords")
-                }
-                None => format!(
-                    "{users} that it created keep {roles} if another issuer admits them; {advice}"
-                ),
+            let text = if roles.is_empty() {
+                format!("{users} that it created can still log in with their stored passwords")
+            } else {
+                format!(
+                    "{users} that it created keep {roles} if another issuer admits them; list them in the file, or change them by hand"
+                )
             };
             self.warn("issuer", name, &text);
         }

@@ -5,6 +5,7 @@
 //! time do both.
 
 mod access;
+mod confirmation;
 mod contents;
 mod deferred;
 mod document;
@@ -17,6 +18,7 @@ mod plan;
 mod planner;
 mod prune;
 mod resources;
+mod restrictions;
 mod streams;
 mod version;
 mod watch;
@@ -82,6 +84,10 @@ pub(super) async fn run(
             false => Some(FileLock::acquire(context, extensions.get()).await?),
         };
         let mut plan = planner::plan(context, &document, Mode::Apply).await?;
+        let is_confirmed = !request.plan_id.is_empty();
+        if is_confirmed {
+            confirmation::check(&plan, &document, &request.plan_id)?;
+        }
         let (cluster, watched) = (
             context.cluster(),
             version::as_watched(context, &document).await?,
@@ -90,12 +96,24 @@ pub(super) async fn run(
             plan.warn_if_managed();
         }
         let Some(lock) = lock else {
-            return Ok(plan.preview());
+            return Ok(ApplyResponse {
+                plan_id: confirmation::plan_id(&plan, &document),
+                ..plan.preview()
+            });
         };
         let is_by_leader = if let Some(copy) = watched {
             version::confirm(cluster, (&mut plan, lock), copy, &mut call.done).await?
         } else {
-            execute_by_hand(context, &document, (&mut plan, &lock), &mut call.done).await?;
+            // A second plan would not be the one that was confirmed.
+            let replans = if is_confirmed { 0 } else { REPLANS };
+            execute_by_hand(
+                context,
+                &document,
+                (&mut plan, &lock),
+                replans,
+                &mut call.done,
+            )
+            .await?;
             version::confirm_below_level_9(context, &document).await?;
             false
         };
@@ -116,10 +134,11 @@ async fn execute_by_hand(
     context: &ApiContext,
     document: &Document,
     (plan, lock): (&mut Plan, &FileLock),
+    replans: usize,
     done: &mut Vec<AppliedChange>,
 ) -> Result<(), Status> {
     let cluster = context.cluster();
-    for _ in 0..REPLANS {
+    for _ in 0..replans {
         match plan.execute(cluster, lock.position, &|| true, done).await {
             Err(status)
                 if matches!(status.code(), Code::NotFound | Code::Aborted)

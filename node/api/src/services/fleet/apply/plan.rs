@@ -38,6 +38,8 @@ pub(super) struct Plan {
     pub(super) pruned: Vec<SpaceId>,
     /// The replicated state keeps the changes from discarding messages. It does not for `node seed`, or below feature level 9.
     pub(super) is_guarded: bool,
+    /// The state that the plan was made from.
+    pub(super) before: Arc<Replica>,
     /// The state that the plan expects to leave.
     pub(super) result: Replica,
 }
@@ -171,6 +173,7 @@ impl Plan {
             changes,
             unchanged: i32::try_from(unchanged).unwrap_or(i32::MAX),
             warnings,
+            plan_id: String::new(),
         }
     }
 
@@ -220,10 +223,11 @@ impl Step {
     /// An update of a device may free a login name or a certificate for the next one.
     fn is_independent_of(&self, next: &Self) -> bool {
         (self.kind, self.action) == (next.kind, next.action)
-            && matches!(
-                (self.kind, self.action),
-                ("user", _) | ("device", Action::Created) | ("integration", Action::Deleted)
-            )
+            && match (self.kind, self.action) {
+                ("device", Action::Updated) => self.edits.is_empty() && next.edits.is_empty(),
+                ("user" | "device", _) | ("integration", Action::Deleted) => true,
+                _ => false,
+            }
     }
 
     /// Also returns the change, if any part of it was made.
@@ -282,7 +286,7 @@ impl Step {
         )
     }
 
-    /// A user that is spared instead of deleted is updated: it is disabled.
+    /// A pruned device, and a user that is spared instead of deleted, are updated: they are disabled.
     fn change(&self, is_made: bool) -> Option<AppliedChange> {
         let (action, keys) = match self.action {
             Action::Deleted if is_made => (Action::Deleted, Vec::new()),

@@ -1,6 +1,6 @@
 //! Compares a file with the cluster, and tries each edit on a copy of the state. It proposes nothing.
 //!
-//! `resources`, `access`, `integrations`, `streams`, `prune` and `leftovers` add the methods for their tables.
+//! `resources`, `access`, `integrations`, `streams`, `prune`, `restrictions` and `leftovers` add the methods for their tables.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -262,7 +262,7 @@ impl Planner<'_> {
                 step.keys.extend(managed::changed_keys(&old, &new));
             }
         }
-        self.plan.result = self.trial;
+        (self.plan.before, self.plan.result) = (self.before, self.trial);
         self.plan
     }
 
@@ -316,6 +316,9 @@ impl Planner<'_> {
             self.prune_users(space).await?;
         }
         self.devices(space).await?;
+        if self.prunes(space) {
+            self.prune_devices(space).await?;
+        }
         self.roles(space)?;
         self.users(space).await?;
         self.section(space, Self::issuers, Self::prune_issuers)?;

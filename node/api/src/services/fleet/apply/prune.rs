@@ -6,9 +6,9 @@ use mainstay_core::{
     ids::ResourceId,
     state::{
         catalog::{AccessEdit, Edit, IdentityUpdate, ResourceParent},
-        config_file::{ObjectChange, ObjectKey},
+        config_file::{FileDevice, ObjectChange, ObjectKey},
         integrations::IntegrationEdit,
-        replica::Outcome,
+        replica::{FeatureLevel, Outcome},
         streams::StreamEdit,
     },
 };
@@ -53,6 +53,40 @@ impl Planner<'_> {
                         .push(access(AccessEdit::UpdateIdentity { update, expected }));
                     step.keys.push("disabled".to_owned());
                 });
+            }
+        }
+        Ok(())
+    }
+
+    /// Disables the devices that a file has listed and that this one does not.
+    pub(super) async fn prune_devices(&mut self, space: Space<'_>) -> Result<(), Status> {
+        let (before, parent) = (
+            Arc::clone(&self.before),
+            ResourceParent::Device(space.id.id()),
+        );
+        if before.level() < FeatureLevel::RELEASE_0_7 {
+            return Ok(());
+        }
+        self.place = space.place;
+        for device in Vec::from_iter(before.catalog().list(&parent, None)) {
+            tokio::task::coop::consume_budget().await;
+            if self.resources.contains(&device.id) {
+                continue;
+            }
+            let (id, object) = (
+                device.id,
+                ObjectKey::of_resource(&parent, device.name(), device.id),
+            );
+            let was_listed = match before.managed().device(&space.id.id(), &id) {
+                Some(state) => state == FileDevice::Listed,
+                // The watched file may have listed it below feature level 11.
+                None => before.managed().listed.contains_key(&object),
+            };
+            if was_listed && object.resource(self.trial.catalog()).is_some() {
+                let was_enabled =
+                    (before.catalog().identity(&id)).is_none_or(|one| !one.settings.is_disabled);
+                self.prune(object, Some(id), None)?;
+                self.amend(|step| step.keys.extend(was_enabled.then(|| "disabled".to_owned())));
             }
         }
         Ok(())
@@ -141,22 +175,23 @@ impl Planner<'_> {
         &mut self,
         object: ObjectKey,
         id: Option<ResourceId>,
-        deletion: Edit,
+        deletion: impl Into<Option<Edit>>,
     ) -> Result<(), Status> {
+        let deletion = deletion.into();
         let outcome = self
             .trial
             .try_file_change(self.now, &object, &ObjectChange::Prune);
         if let Outcome::Refused(refusal) = outcome {
             return Err(plan::refused(
                 refusal,
-                Some(&deletion),
+                deletion.as_ref(),
                 self.trial.catalog(),
             ));
         }
         let (name, is_guarded) = (object.name().to_owned(), self.plan.is_guarded);
         let step = self.begin(Action::Deleted, object, &name, id);
         (step.is_change, step.is_tracked) = (outcome != Outcome::Unchanged, is_guarded);
-        step.edits.extend(step.is_change.then_some(deletion));
+        step.edits.extend(deletion.filter(|_| step.is_change));
         Ok(())
     }
 }

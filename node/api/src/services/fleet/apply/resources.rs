@@ -8,7 +8,8 @@ use mainstay_core::{
         AccessEdit, Certificate, CertificateText, Edit, IdentitySettings, IdentityUpdate, Password,
         Resource, ResourceParent, Settings,
     },
-    state::config_file::{ObjectKey, OmittedKeys},
+    state::config_file::{FileDevice, ObjectKey, OmittedKeys},
+    state::replica::FeatureLevel,
 };
 use mainstay_proto::{
     mainstay::v1::applied_change::Action, yandex::cloud::iot::broker::v1::CreateBrokerRequest,
@@ -113,11 +114,27 @@ impl Planner<'_> {
                     id,
                     device,
                 )?,
-                Mode::Apply => self.update_login(id, |login| {
-                    login.login = device.login_name.as_deref().unwrap_or_default().into();
-                    login.is_disabled = device.disabled.unwrap_or(login.is_disabled);
-                })?,
+                Mode::Apply => self.list_device(space, id, device)?,
             }
+        }
+        Ok(())
+    }
+
+    fn list_device(
+        &mut self,
+        space: Space<'_>,
+        id: ResourceId,
+        device: &Device,
+    ) -> Result<(), Status> {
+        let state = self.before.managed().device(&space.id.id(), &id);
+        self.update_login(id, |login| {
+            let stays_disabled = login.is_disabled && state != Some(FileDevice::Pruned);
+            login.login = device.login_name.as_deref().unwrap_or_default().into();
+            login.is_disabled = device.disabled.unwrap_or(stays_disabled);
+        })?;
+        // The state learns that a file lists the device from its step, also if that has no edits.
+        if state != Some(FileDevice::Listed) && self.before.level() >= FeatureLevel::RELEASE_0_7 {
+            self.amend(|step| step.is_tracked |= step.edits.is_empty());
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ use mainstay_core::{
         replica::{Command, FeatureLevel, Outcome, Replica},
     },
 };
-use mainstay_proto::mainstay::v1::AppliedChange;
+use mainstay_proto::mainstay::v1::{AppliedChange, applied_change::Action};
 use ring::{digest, pbkdf2};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
@@ -292,8 +292,15 @@ fn manage(plan: &mut Plan, state: &Replica, version: LogPosition) -> Vec<FileCom
     );
 
     let result = &plan.result;
+    let pruned = plan
+        .steps
+        .iter()
+        .filter(|step| step.action == Action::Deleted);
+    let pruned = BTreeSet::from_iter(pruned.map(|step| &step.object));
     let staying = unlisted.iter().filter(|object| {
-        !result.managed().deferred.contains_key(*object) && result.object_values(object).is_some()
+        !pruned.contains(object)
+            && !result.managed().deferred.contains_key(*object)
+            && result.object_values(object).is_some()
     });
     plan.warnings.extend(staying.map(|object| {
         let name = managed::name(result.catalog(), object);

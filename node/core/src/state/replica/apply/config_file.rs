@@ -1,5 +1,7 @@
 //! Applies the commands of files, and records how edits by hand make the cluster differ from the watched file.
 
+mod devices;
+
 use std::sync::Arc;
 
 use crate::{
@@ -158,6 +160,24 @@ impl Replica {
     }
 
     pub(super) fn change_by_hand(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        change: &Change,
+    ) -> Outcome {
+        let released = self.device_released_by(&change.edit);
+        let outcome = self.change_with_differences(step, change);
+        if !matches!(outcome, Outcome::Refused(_)) {
+            if let Some((registry, id)) = released {
+                self.managed.forget_device(&registry, &id);
+            } else if let Edit::Delete { id } = &change.edit {
+                self.managed.forget_registry(id);
+            }
+        }
+        outcome
+    }
+
+    /// Records how an edit by hand differs from the watched file, and lets it override deferrals.
+    fn change_with_differences(
         &mut self,
         step: &mut CommandContext<'_>,
         change: &Change,

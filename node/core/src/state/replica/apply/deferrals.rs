@@ -97,6 +97,7 @@ impl Replica {
                 done @ Outcome::Done(_) => outcome = done,
             }
         }
+        self.record_listed_device(object);
         let earlier = match deferral {
             Some(deferral) => self.managed.deferred.insert(object.clone(), deferral),
             None => self.managed.deferred.remove(object),
@@ -239,7 +240,8 @@ impl Replica {
                 );
             }
             (ObjectKey::Route(_), _) => None,
-            (ObjectKey::Resource(..) | ObjectKey::Connection(..), _) => {
+            (ObjectKey::Resource(..), _) => return self.prune_device(step, at, object),
+            (ObjectKey::Connection(..), _) => {
                 return Outcome::Refused(Refusal::Conflict(Conflict::NotFound));
             }
         };

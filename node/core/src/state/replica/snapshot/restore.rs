@@ -8,6 +8,7 @@ use crate::{
     ids::{Epoch, Incarnation, Index, NodeId, NodeSlot},
     protocol::body::Body,
     state::{
+        config_file,
         groups::Group,
         interest::InterestAddition,
         persistent_sessions,
@@ -235,6 +236,11 @@ impl Replica {
                 "a grant is the only one of a session",
             )?,
             Record::WatchedFile(file) => self.watched_file = file,
+            Record::Managed(config_file::Record::Device { .. })
+                if self.level < FeatureLevel::RELEASE_0_7 =>
+            {
+                return Err("a device of a file needs its feature level");
+            }
             Record::Managed(record) => self.managed.restore(record),
             Record::LastBackup(made_at) => self.last_backup = Some(made_at),
             Record::Stream(record) => self.read_stream(record)?,
