@@ -236,6 +236,10 @@ test("a transform is tried on typed and live messages, and republishes", async (
   await tab.see("does not begin with $", output);
   await tab.fill({ "jq program": ".celsius = 31" }, "Try");
   await tab.see('the field "celsius" of a result is ignored', output);
+  await tab.fill({ "jq program": '{topic: "public/a", temp: .payload}' }, "Try");
+  await tab.see("a result has no payload", output);
+  await tab.fill({ "jq program": "select(.temp > 30)" }, "Try");
+  await tab.see(".payload.temp", output);
   await tab.dialog.getByLabel("jq program").fill(program);
   for (const [payload, expected] of [
     ["text", "dead letter"],
@@ -268,8 +272,8 @@ test("a transform is tried on typed and live messages, and republishes", async (
   for (const temp of [20, 21, 40]) await client.publishAsync("sensors/hall", JSON.stringify({ temp }), { qos: 1 });
   assert.deepEqual((await alert).slice(0, 2).map(String), ["alerts/hall", '{"temp":40,"by":"stove"}']);
   await tab.see(/^2$/, tab.main.locator(".figures > *").filter({ hasText: "Filtered" }));
-  await tab.submit("Edit", { "jq program": '{topic: "copy"}' }, "Save");
-  await tab.see('{topic: "copy"}');
+  await tab.submit("Edit", { "jq program": '{topic: "copy", payload}' }, "Save");
+  await tab.see('{topic: "copy", payload}');
 });
 
 test("the forms of the other targets", async (t) => {

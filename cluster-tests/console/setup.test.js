@@ -113,3 +113,23 @@ password = "${PASSWORD}"
   await tab.click("Dry run");
   await tab.see("The cluster matches the file");
 });
+
+test("Apply shows a new plan instead of deleting a user that the dry run did not list", async (t) => {
+  const broker = await createTenant(t);
+  const users = async () => (await api("GET", `/mainstay/v1/spaces/${broker.id}/users`)).users.map((user) => user.name);
+  const tab = await openTab(t, consoleLink());
+  await tab.go("#/apply");
+  const content = `folder = "${broker.folderId}"\n[[broker]]\nname = "${broker.name}"\nprune = true\nuser = [{ name = "listed" }]`;
+  await tab.main.getByLabel("Content").fill(content);
+  await tab.click("Dry run");
+  await tab.see("1 created, 0 updated, 0 deleted");
+  await createUser(broker, "later");
+  tab.expectStatus(409);
+  await tab.submit("Apply", {});
+  assert.deepEqual(await users(), ["later"]);
+  await tab.see("has changed since that dry run");
+  await tab.see("Delete", tab.row("later"));
+  await tab.submit("Apply", {});
+  await tab.see(/^Applied$/);
+  assert.deepEqual(await users(), ["listed"]);
+});

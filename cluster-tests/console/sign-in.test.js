@@ -1,10 +1,13 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { createServer } from "node:http";
+import { request } from "node:https";
 import { createInterface } from "node:readline";
 import { test } from "node:test";
 
-import { BINARY, consoleLink, createToken, DATA, linkIn, unique } from "./cluster.js";
+import { BINARY, consoleLink, createToken, DATA, dev, linkIn, unique } from "./cluster.js";
 import { openTab } from "./tab.js";
 
 test("the console works through the local socket", async (t) => {
@@ -37,6 +40,27 @@ test("a wrong token is refused, and a session lasts until its user signs out", a
   await page.reload();
   await tab.seeHeading("Sign in to the console");
   assert.equal(await page.evaluate(() => sessionStorage.length), 0);
+});
+
+test("a console is not sent the token of one under another prefix of its origin", async (t) => {
+  const authorized = new Set();
+  const proxy = createServer((incoming, response) => {
+    const [, prefix, path] = /^\/([^/]*)(.*)/.exec(incoming.url);
+    if (incoming.headers.authorization) authorized.add(prefix);
+    const options = { method: incoming.method, headers: incoming.headers, ca: readFileSync(dev.ca_file) };
+    const forward = (reply) => reply.pipe(response.writeHead(reply.statusCode, reply.headers));
+    incoming.pipe(request(`https://${dev.nodes[0].api}${path}`, options, forward));
+  });
+  await once(proxy.listen(0, "127.0.0.1"), "listening");
+  const origin = `http://127.0.0.1:${proxy.address().port}`;
+  const tab = await openTab(t, `${origin}/prod/console/#token=${await createToken("viewer")}`);
+  t.after(() => proxy.close());
+  await tab.page.goto(`${origin}/test/console/`);
+  await tab.settled();
+  assert.deepEqual([...authorized], ["prod"]);
+  await tab.seeHeading("Sign in to the console");
+  await tab.page.goto(`${origin}/prod/console/`);
+  await tab.seeHeading("Overview");
 });
 
 test("a new tenant sees the next step, and nothing of another folder", async (t) => {

@@ -51,7 +51,7 @@ export async function beginSignIn(page) {
   useNode(1);
 }
 
-export const tokenOf = (page) => page.evaluate(() => sessionStorage.getItem("mainstay.token"));
+export const tokenOf = (page) => page.evaluate(() => sessionStorage.getItem("mainstay.token:/console/"));
 
 /** The HTTP status that each node gives this token. */
 export function statuses(token) {

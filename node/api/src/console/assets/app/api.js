@@ -69,8 +69,29 @@ export function get(address, query = {}, signal) {
  * @param {number} [timeoutMs]
  * @returns {Promise<T>}
  */
-export function send(method, address, body, signal, timeoutMs = TIMEOUT_MS) {
-  return request(token() ?? "", method, address, body, signal, timeoutMs);
+export async function send(method, address, body, signal, timeoutMs = TIMEOUT_MS) {
+  return (await request(token() ?? "", method, address, body, { signal, timeoutMs })).body;
+}
+
+/**
+ * Reads a registry, broker or device, with the tag that `patchIfMatch` takes.
+ * @template T
+ * @param {string} address
+ * @returns {Promise<T & {etag: string}>}
+ */
+export async function getWithEtag(address) {
+  const { body, headers } = await request(token() ?? "", "GET", address, undefined, {});
+  // A proxy that compresses marks the tag as weak.
+  return { ...body, etag: headers.get("etag")?.replace(/^W\//, "") };
+}
+
+/**
+ * @param {string} address
+ * @param {object} body
+ * @param {string | undefined} etag
+ */
+export function patchIfMatch(address, body, etag) {
+  return request(token() ?? "", "PATCH", address, body, { etag });
 }
 
 /**
@@ -81,28 +102,30 @@ export function send(method, address, body, signal, timeoutMs = TIMEOUT_MS) {
  * @param {object} [body]
  * @returns {Promise<T>}
  */
-export function sendWithoutToken(method, address, body) {
-  return request(undefined, method, address, body, undefined, TIMEOUT_MS);
+export async function sendWithoutToken(method, address, body) {
+  return (await request(undefined, method, address, body, {})).body;
 }
 
 /**
- * @template T
  * @param {string | undefined} bearer
  * @param {string} method
  * @param {string} address
  * @param {object | undefined} body
- * @param {AbortSignal | undefined} signal
- * @param {number} timeoutMs
- * @returns {Promise<T>}
+ * @param {{signal?: AbortSignal | undefined, timeoutMs?: number, etag?: string | undefined}} options
+ * @returns {Promise<{body: any, headers: Headers}>}
  */
-async function request(bearer, method, address, body, signal, timeoutMs) {
+async function request(bearer, method, address, body, { signal, timeoutMs = TIMEOUT_MS, etag }) {
   const timeout = AbortSignal.timeout(timeoutMs);
   let response, text;
   try {
     // Relative to /console/, so that a proxy may serve the node under a prefix.
     response = await fetch(`..${address}`, {
       method,
-      headers: { ...(bearer && { authorization: `Bearer ${bearer}` }), "content-type": "application/json" },
+      headers: {
+        ...(bearer && { authorization: `Bearer ${bearer}` }),
+        ...(etag && { "if-match": etag }),
+        "content-type": "application/json",
+      },
       body: body ? JSON.stringify(body) : null,
       cache: "no-store",
       signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
@@ -115,7 +138,7 @@ async function request(bearer, method, address, body, signal, timeoutMs) {
   const warnings = response.headers.get("mainstay-warning");
   if (warnings) toast(`Warning: ${decodeURIComponent(warnings)}.`, "warning");
   const isJson = response.headers.get("content-type")?.startsWith("application/json");
-  if (response.ok && isJson) return JSON.parse(text);
+  if (response.ok && isJson) return { body: JSON.parse(text), headers: response.headers };
   const message = (isJson && JSON.parse(text).message) || `Unexpected response with HTTP status ${response.status}.`;
   if (response.status === 401 && bearer === token()) signOut(message);
   throw new ApiError(response.status, message);

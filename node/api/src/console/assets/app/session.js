@@ -1,5 +1,7 @@
 // The token of this tab and what its role allows. The node enforces permissions; pages use them only to hide controls.
 
+import { storageKey } from "./storage.js";
+
 /** @typedef {{subject?: string, name?: string, role?: string, folderId?: string, mqttPort?: number, mqttsPort?: number}} Caller */
 /** @typedef {"read" | "readPayloads" | "change" | "publish" | "monitor" | "administer"} Action */
 
@@ -11,8 +13,8 @@ const ACTIONS = {
   viewer: ["read"],
   publisher: ["publish"],
 };
-const TOKEN_KEY = "mainstay.token";
-const SSO_KEY = "mainstay.sso";
+const TOKEN_KEY = storageKey("token");
+const SSO_KEY = storageKey("sso");
 
 /** @type {Caller} */
 let current = {};

@@ -2,11 +2,12 @@
 
 import { ApiError, send, sendWithoutToken } from "./api.js";
 import { isSsoSession, signOut, token } from "./session.js";
+import { storageKey } from "./storage.js";
 
 /** @typedef {{authorizationEndpoint: string, clientId: string, redirectUrl: string, scopes: string[], issuer: string, sendsIssuer?: boolean}} Settings */
 /** @typedef {{state: string, nonce: string, verifier: string, page: string, issuer: string, sendsIssuer: boolean}} Flow */
 
-const FLOW_KEY = "mainstay.flow";
+const FLOW_KEY = storageKey("flow");
 /** As the query, it begins a sign-in. */
 const BEGIN = "sso";
 
@@ -24,8 +25,8 @@ export function isSsoOffered() {
 /** Leaves for the provider. */
 export async function beginSso() {
   const { authorizationEndpoint, clientId, redirectUrl, scopes, issuer, sendsIssuer = false } = await settings();
-  // The provider returns to that origin, which has its own session storage.
-  if (new URL(redirectUrl).origin !== location.origin) return location.assign(`${redirectUrl}?${BEGIN}${location.hash}`);
+  // The provider returns to that console, which has its own session storage.
+  if (!isThisConsole(redirectUrl)) return location.assign(`${redirectUrl}?${BEGIN}${location.hash}`);
   /** @type {Flow} */
   const flow = { state: random(), nonce: random(), verifier: random(), page: location.hash, issuer, sendsIssuer };
   const challenge = await crypto.subtle.digest("SHA-256", new TextEncoder().encode(flow.verifier));
@@ -55,7 +56,7 @@ export async function continueSso() {
   history.replaceState(null, "", location.pathname + (response.has(BEGIN) ? location.hash : (flow?.page ?? "")));
   if (response.has(BEGIN)) {
     // Otherwise a proxy that redirects would cause a loop.
-    if (new URL((await settings()).redirectUrl).origin === location.origin) await beginSso();
+    if (isThisConsole((await settings()).redirectUrl)) await beginSso();
     return undefined;
   }
   if (!flow || response.get("state") !== flow.state) throw new Error("This sign-in did not begin in this tab. Sign in again.");
@@ -84,6 +85,11 @@ export async function endSsoSession() {
     if (!(error instanceof ApiError && [401, 404].includes(error.status))) throw error;
   }
   signOut();
+}
+
+/** @param {string} url */
+function isThisConsole(url) {
+  return new URL(".", url).href === new URL(".", location.href).href;
 }
 
 function revoke() {

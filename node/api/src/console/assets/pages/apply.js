@@ -1,6 +1,6 @@
-// Applies a declarative file. A dry run always comes first, and only the text that it has checked can be applied.
+// Applies a declarative file. A dry run always comes first, and the node makes only the changes that it has listed.
 
-import { send } from "../app/api.js";
+import { ApiError, send } from "../app/api.js";
 import { canOnAllFolders } from "../app/session.js";
 import { button } from "../ui/button.js";
 import { formDialog } from "../ui/dialog.js";
@@ -13,7 +13,7 @@ import { pagedTable } from "../ui/table.js";
 
 /** @typedef {import("../app/page.js").Page} Page */
 /** @typedef {{action: keyof typeof ACTIONS, kind: string, space?: string, name?: string, keys?: string[]}} Change */
-/** @typedef {{changes?: Change[], unchanged?: number, warnings?: string[]}} Result */
+/** @typedef {{changes?: Change[], unchanged?: number, warnings?: string[], planId?: string}} Result */
 
 /** The limit of a request. */
 const MAX_BYTES = 4 * 1024 * 1024;
@@ -53,9 +53,25 @@ export function applyPage(page) {
     output.replaceChildren();
     const plan = await apply({ content, dryRun: true });
     if (text.value !== content) return;
-    const submit = async () => output.replaceChildren(resultCard(page, "Applied", await apply({ content })));
-    const confirm = () => confirmPlan(plan, submit);
+    const confirm = () => confirmPlan(plan, () => applyPlan(content, plan));
     output.replaceChildren(resultCard(page, "Dry run", plan, plan.changes && button("Apply", confirm, { kind: "primary" })));
+  }
+
+  /**
+   * If the cluster has changed since the dry run, shows why the node has stopped, above a new dry run.
+   * @param {string} content
+   * @param {Result} plan
+   */
+  async function applyPlan(content, { planId }) {
+    // A node of an earlier release would apply the file whatever has changed.
+    if (!planId) throw new Error("The node that made this dry run cannot confirm it. Upgrade it, or use mainstay apply.");
+    try {
+      output.replaceChildren(resultCard(page, "Applied", await apply({ content, planId })));
+    } catch (error) {
+      if (!(error instanceof ApiError && error.status === 409)) throw error;
+      await dryRun();
+      output.prepend(notice("warning", errorText(error)));
+    }
   }
 
   const chooser = textField({ name: "file", label: "File", attributes: { type: "file", onchange: choose } });
@@ -63,7 +79,7 @@ export function applyPage(page) {
 }
 
 /**
- * @param {{content: string, dryRun?: boolean}} request
+ * @param {{content: string, dryRun?: boolean, planId?: string}} request
  * @returns {Promise<Result>}
  */
 function apply(request) {

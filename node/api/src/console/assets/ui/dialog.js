@@ -60,7 +60,7 @@ export function closeDialogs() {
 
 /**
  * Stays open and shows the error if `submit` throws. Resolves to whether it was submitted.
- * @param {{title: string, fields: Child, action: string, destructive?: boolean, submit: (values: import("./form.js").Values) => unknown}} options
+ * @param {{title: string, fields: Child, action: string, destructive?: boolean, submit: Parameters<typeof form>[0]["submit"]}} options
  * @returns {Promise<boolean>}
  */
 export function formDialog({ title, fields, action, destructive, submit }) {
@@ -69,8 +69,8 @@ export function formDialog({ title, fields, action, destructive, submit }) {
     const content = form({
       fields,
       footer: [button("Cancel", () => dismiss(element)), submitButton(action, destructive ? "destructive" : "primary")],
-      submit: async (values) => {
-        const request = Promise.resolve(submit(values));
+      submit: async (...submitted) => {
+        const request = Promise.resolve(submit(...submitted));
         succeeded = request.then(() => true).catch(() => false);
         await request;
         resolve(true);

@@ -44,7 +44,7 @@ export function checkbox(field) {
 
 /**
  * Calls `submit` once at a time, and shows its failure above the footer.
- * @param {{fields: Child, footer: Child, submit: (values: Values) => unknown}} options
+ * @param {{fields: Child, footer: Child, submit: (values: Values, element: HTMLFormElement) => unknown}} options
  */
 export function form({ fields, footer, submit }) {
   const failure = h("div", { role: "alert" });
@@ -58,7 +58,7 @@ export function form({ fields, footer, submit }) {
     element.ariaBusy = "true";
     failure.replaceChildren();
     try {
-      await submit(valuesOf(element));
+      await submit(valuesOf(element), element);
     } catch (error) {
       failure.replaceChildren(notice("error", errorText(error)));
     }

@@ -114,7 +114,8 @@ export function isService(kind) {
 export function serviceFields(kind, spec) {
   const { address, security, requests } = SETTINGS[kind];
   const stored = spec[kind];
-  const fields = (/** @type {Setting[]} */ settings) => settings.map((setting) => fieldOf(setting, stored ?? {}));
+  const fields = (/** @type {Setting[]} */ settings) =>
+    settings.map((setting) => fieldOf({ ...setting, path: `${kind}.${setting.path}` }, spec));
   return [
     fields(address),
     kind === "http" && selectField({ name: "loginField", label: "Login name from", value: spec.loginField, options: LOGIN_FIELDS }),
@@ -127,10 +128,9 @@ export function serviceFields(kind, spec) {
 /**
  * @param {ServiceKind} kind
  * @param {import("../../ui/form.js").Values} values
- * @param {IssuerSpec} stored
  */
-export function serviceOf(kind, values, stored) {
-  return { restricted: stored[kind]?.restricted, ...requestOf(Object.values(SETTINGS[kind]).flat(), values) };
+export function serviceOf(kind, values) {
+  return requestOf(Object.values(SETTINGS[kind]).flat(), (path) => values(`${kind}.${path}`));
 }
 
 /**

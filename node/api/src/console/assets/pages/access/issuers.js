@@ -8,7 +8,7 @@ import { card, code, link, twoLines } from "../../ui/layout.js";
 import { amount, matching } from "../../ui/sorting.js";
 import { unlessSearched } from "../../ui/states.js";
 import { pagedTable } from "../../ui/table.js";
-import { editIssuer } from "./issuer-editing.js";
+import { createIssuer } from "./issuer-editing.js";
 import { issuerHref, kindName, loadIssuers, warningBadge } from "./issuer-model.js";
 
 /**
@@ -48,5 +48,5 @@ export function issuersList(page, space, spaceField) {
     ],
   });
   const filters = filterBar(page, list.reset, searchField(page, "issuer", "Name"), spaceField);
-  return [toolbar(filters, can("change") && createButton("issuer", () => editIssuer(page, space(), undefined))), card({}, list.element)];
+  return [toolbar(filters, can("change") && createButton("issuer", () => createIssuer(page, space()))), card({}, list.element)];
 }

@@ -3,6 +3,7 @@
 import { path, send, withQuery } from "../../app/api.js";
 import { can } from "../../app/session.js";
 import { button, createButton, rowButton } from "../../ui/button.js";
+import { editDialog } from "../../ui/changes.js";
 import { confirmDialog, dialog, formDialog } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
 import { filterBar, searchField, section, textField, toolbar } from "../../ui/form.js";
@@ -36,7 +37,8 @@ const LIMITS = [
  * @param {import("../../ui/dom.js").Child} spaceField The filter that changes `space`.
  */
 export function rolesList(page, space, spaceField) {
-  const edit = async (/** @type {Role | undefined} */ role) => (await roleDialog(page, space(), role)) && list.refresh();
+  const create = async () => (await createRole(page, space())) && list.refresh();
+  const edit = async (/** @type {Role} */ role) => (await editRole(page, space(), role)) && list.refresh();
   const remove = async (/** @type {Role} */ role) => (await deleteDialog(space(), role)) && list.refresh();
   const actions = (/** @type {Role} */ role) =>
     !role.builtIn && [
@@ -68,7 +70,7 @@ export function rolesList(page, space, spaceField) {
     ],
   });
   const filters = filterBar(page, list.reset, searchField(page, "role", "Name or rule"), spaceField);
-  return [toolbar(filters, can("change") && createButton("role", () => edit(undefined))), card({}, list.element)];
+  return [toolbar(filters, can("change") && createButton("role", create)), card({}, list.element)];
 }
 
 /**
@@ -106,41 +108,64 @@ function rulesCell({ name, rules }) {
 /**
  * @param {Page} page
  * @param {Space} space
- * @param {Role | undefined} role Absent to create one.
  */
-function roleDialog(page, space, role) {
-  const limits = LIMITS.map(([name, label]) =>
-    textField({ name, label, value: role?.limits?.[name], attributes: { type: "number", min: 0 } }),
-  );
+function createRole(page, space) {
   return formDialog({
-    title: `${role ? `Edit ${role.name} of` : "Create role in"} ${spaceTitle(space)}`,
-    action: role ? "Save" : "Create",
-    fields: [
-      !role && accessNameField(),
-      descriptionField(role?.description),
-      rulesField(ruleLines(role?.rules).join("\n"), "One on each line. The first that matches decides."),
-      section(
-        "Limits per user and node",
-        h("p", { class: "hint" }, "An empty limit is left to the user’s next role. 0 is no limit."),
-        limits,
-      ),
-    ],
+    title: `Create role in ${spaceTitle(space)}`,
+    action: "Create",
+    fields: [accessNameField(), roleFields({ name: "" })],
     submit: async (values) => {
-      const name = role?.name ?? values("name");
-      const address = path`/mainstay/v1/spaces/${space.id}/roles/${name}`;
-      const set = LIMITS.filter(([limit]) => values(limit) !== "").map(([limit]) => [limit, values(limit)]);
-      const body = {
-        description: values("description"),
-        rules: parseRules(values("rules")),
-        ...(set.length > 0 && { limits: Object.fromEntries(set) }),
-      };
-      // The API would replace it.
-      if (!role && (await loadRoles(page, space.id)).some((other) => other.name === name))
-        throw new Error(`The role ${name} already exists.`);
-      await send("POST", address, body);
-      toast(role ? "Saved" : `Created ${name}`);
+      const [name, body] = [values("name"), requestOf(values)];
+      // The API would change it.
+      if ((await loadRoles(page, space.id)).some((other) => other.name === name)) throw new Error(`The role ${name} already exists.`);
+      await send("POST", rolePath(space, name), body);
+      toast(`Created ${name}`);
     },
   });
+}
+
+/**
+ * @param {Page} page
+ * @param {Space} space
+ * @param {Role} role
+ */
+function editRole(page, space, role) {
+  const address = rolePath(space, role.name);
+  return editDialog({
+    title: `Edit ${role.name} of ${spaceTitle(space)}`,
+    stored: role,
+    load: () => page.get(address),
+    fields: roleFields,
+    save: (values, changed) => send("POST", address, { ...requestOf(values), updateMask: changed.join(",") }),
+  });
+}
+
+/** @param {Role} role */
+function roleFields({ description, rules, limits }) {
+  const attributes = { type: "number", min: 0 };
+  return [
+    descriptionField(description),
+    rulesField(ruleLines(rules).join("\n"), "One on each line. The first that matches decides."),
+    section(
+      "Limits per user and node",
+      h("p", { class: "hint" }, "An empty limit is left to the user’s next role. 0 is no limit."),
+      LIMITS.map(([limit, label]) => textField({ name: `limits.${limit}`, label, value: limits?.[limit], attributes })),
+    ),
+  ];
+}
+
+/** @param {import("../../ui/form.js").Values} values */
+function requestOf(values) {
+  const limits = LIMITS.map(([limit]) => [limit, values(`limits.${limit}`)]).filter(([, value]) => value !== "");
+  return { description: values("description"), rules: parseRules(values("rules")), limits: Object.fromEntries(limits) };
+}
+
+/**
+ * @param {Space} space
+ * @param {string} name
+ */
+function rolePath(space, name) {
+  return path`/mainstay/v1/spaces/${space.id}/roles/${name}`;
 }
 
 /**
@@ -152,6 +177,6 @@ function deleteDialog(space, { name }) {
     title: `Delete ${name} of ${spaceTitle(space)}?`,
     text: "A role can be deleted only while no user or issuer has it.",
     action: "Delete",
-    submit: () => send("DELETE", path`/mainstay/v1/spaces/${space.id}/roles/${name}`).then(() => toast(`Deleted ${name}`)),
+    submit: () => send("DELETE", rolePath(space, name)).then(() => toast(`Deleted ${name}`)),
   });
 }

@@ -3,6 +3,7 @@
 import { send } from "../../app/api.js";
 import { canOnAllFolders } from "../../app/session.js";
 import { createButton, rowButton } from "../../ui/button.js";
+import { editDialog } from "../../ui/changes.js";
 import { confirmDialog, formDialog } from "../../ui/dialog.js";
 import { filterBar, searchField, selectField, selectWithFields, textField } from "../../ui/form.js";
 import { badge, card, code, link, pageHeader } from "../../ui/layout.js";
@@ -31,7 +32,8 @@ export async function routesPage(page) {
   const spaces = await loadSpaces(page);
   const mayChange = canOnAllFolders("administer");
   const target = (/** @type {Route} */ route) => toSpace(findSpace(spaces, route.spaceId));
-  const edit = async (/** @type {Route | undefined} */ route) => (await routeDialog(page, spaces, route)) && list.refresh();
+  const create = async () => (await createRoute(page, spaces)) && list.refresh();
+  const edit = async (/** @type {Route} */ route) => (await editRoute(page, spaces, route)) && list.refresh();
   const remove = async (/** @type {Route} */ route) => (await deleteDialog(route)) && list.refresh();
   const actions = (/** @type {Route} */ route) => [
     rowButton("edit", `Edit the ${routeName(route)}`, () => edit(route)),
@@ -66,7 +68,7 @@ export async function routesPage(page) {
   });
   const description = "A route selects where a username is looked up: first by TLS server name, then by listener.";
   return [
-    pageHeader({ title: "Routes", description, actions: mayChange && createButton("route", () => edit(undefined)) }),
+    pageHeader({ title: "Routes", description, actions: mayChange && createButton("route", create) }),
     filterBar(page, list.reset, searchField(page, "search", "Server name, listener or broker")),
     card({}, list.element),
   ];
@@ -99,48 +101,90 @@ function anonymousAccess({ allowAnonymous, allowAnyLogin }) {
 /**
  * @param {Page} page
  * @param {Space[]} spaces
- * @param {Route | undefined} route Absent to create one.
  */
-function routeDialog(page, spaces, route) {
+function createRoute(page, spaces) {
   if (spaces.length === 0) throw new Error("Create a registry or a broker first: a route leads to one.");
   const scopeFields = (/** @type {string} */ kind) => [
     kind === "listener" && selectField({ name: "listener", label: "Listener", options: LISTENERS.map((name) => [name, name]) }),
     kind === "serverName" &&
       textField({ name: "serverName", label: "Server name", attributes: { required: true, placeholder: "mqtt.example.com" } }),
   ];
-  const choices = route && !spaces.some(({ id }) => id === route.spaceId) ? [...spaces, findSpace(spaces, route.spaceId)] : spaces;
-  const hint = "Users of the previous target then need the prefix ID/ on these connections.";
   return formDialog({
-    title: route ? `Edit the ${routeName(route)}` : "Create route",
-    action: route ? "Save" : "Create",
-    fields: [
-      !route && selectWithFields({ name: "kind", label: "Applies to", options: KINDS }, scopeFields),
-      selectField({
-        name: "space",
-        label: "Leads to",
-        value: route?.spaceId,
-        hint,
-        options: requiredChoice(choices),
-        attributes: { required: true },
-      }),
-      selectField({
-        name: "anonymous",
-        label: "Anonymous clients",
-        value: route && anonymousAccess(route),
-        options: Object.entries(ANONYMOUS),
-        hint: ["They connect as the anonymous user, which ", code("mainstay user add --anonymous"), " creates."],
-      }),
-    ],
+    title: "Create route",
+    action: "Create",
+    fields: [selectWithFields({ name: "kind", label: "Applies to", options: KINDS }, scopeFields), routeFields(spaces, undefined)],
     submit: async (values) => {
-      const key = route ?? { serverName: values("serverName").trim().toLowerCase().replace(/\.$/, ""), listener: values("listener") };
-      // The API would replace it, and so redirect another tenant's clients.
-      if (!route && (await loadRoutes(page)).some((other) => routeName(other) === routeName(key)))
-        throw new Error(`The ${routeName(key)} already exists.`);
-      const access = { allowAnonymous: values("anonymous") !== "refused", allowAnyLogin: values("anonymous") === "allowAnyLogin" };
-      await send("POST", "/mainstay/v1/routes:set", { ...key, spaceId: values("space"), ...access });
+      const key = { serverName: values("serverName").trim().toLowerCase().replace(/\.$/, ""), listener: values("listener") };
+      // The API would change it, and so redirect another tenant's clients.
+      if (await loadRoute(page, key)) throw new Error(`The ${routeName(key)} already exists.`);
+      await send("POST", "/mainstay/v1/routes:set", { ...key, ...requestOf(values) });
       toast("Saved");
     },
   });
+}
+
+/**
+ * @param {Page} page
+ * @param {Space[]} spaces
+ * @param {Route} route
+ */
+function editRoute(page, spaces, route) {
+  return editDialog({
+    title: `Edit the ${routeName(route)}`,
+    stored: route,
+    load: async () => (await loadRoute(page, route)) ?? Promise.reject(new Error(`The ${routeName(route)} was deleted.`)),
+    fields: (route) => routeFields(spaces, route),
+    save: (values, changed, current) => {
+      const address = "/mainstay/v1/routes:set";
+      if (changed.includes("anonymous")) {
+        const updateMask = changed.join(",").replace("anonymous", "allowAnonymous,allowAnyLogin");
+        return send("POST", address, { ...route, ...requestOf(values), updateMask });
+      }
+      // A route that moves takes its anonymous access from the request, and must not open its new target unseen.
+      if (current.allowAnonymous && anonymousAccess(current) !== anonymousAccess(route))
+        throw new Error("Not saved: “Anonymous clients” was changed elsewhere. Reload the page to see it.");
+      return send("POST", address, { ...current, spaceId: values("spaceId"), updateMask: "spaceId" });
+    },
+  });
+}
+
+/**
+ * @param {Page} page
+ * @param {{serverName?: string, listener?: string}} key
+ */
+async function loadRoute(page, { serverName = "", listener = "" }) {
+  return (await loadRoutes(page)).find((other) => (other.serverName ?? "") === serverName && (other.listener ?? "") === listener);
+}
+
+/**
+ * @param {Space[]} spaces
+ * @param {Route | undefined} route Absent for a new one.
+ */
+function routeFields(spaces, route) {
+  const choices = route && !spaces.some(({ id }) => id === route.spaceId) ? [...spaces, findSpace(spaces, route.spaceId)] : spaces;
+  return [
+    selectField({
+      name: "spaceId",
+      label: "Leads to",
+      value: route?.spaceId,
+      hint: "Users of the previous target then need the prefix ID/ on these connections.",
+      options: requiredChoice(choices),
+      attributes: { required: true },
+    }),
+    selectField({
+      name: "anonymous",
+      label: "Anonymous clients",
+      value: route && anonymousAccess(route),
+      options: Object.entries(ANONYMOUS),
+      hint: ["They connect as the anonymous user, which ", code("mainstay user add --anonymous"), " creates."],
+    }),
+  ];
+}
+
+/** @param {import("../../ui/form.js").Values} values */
+function requestOf(values) {
+  const anonymous = values("anonymous");
+  return { spaceId: values("spaceId"), allowAnonymous: anonymous !== "refused", allowAnyLogin: anonymous === "allowAnyLogin" };
 }
 
 /** @param {Route} route */

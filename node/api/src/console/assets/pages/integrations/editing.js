@@ -1,14 +1,15 @@
 // The dialogs that create, edit and delete an integration.
 
-import { send } from "../../app/api.js";
+import { get, send } from "../../app/api.js";
 import { navigate, reload } from "../../app/router.js";
 import { canOnAllFolders } from "../../app/session.js";
+import { editDialog } from "../../ui/changes.js";
 import { confirmDialog, formDialog } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
 import { section, selectField, selectWithFields } from "../../ui/form.js";
-import { fieldOf, referenceHint, requestOf, textOf } from "../../ui/settings.js";
+import { fieldOf, referenceHint, requestOf } from "../../ui/settings.js";
 import { toast } from "../../ui/toast.js";
-import { descriptionField, nameField, sendChanges } from "../resources/editing.js";
+import { descriptionField, nameField } from "../resources/editing.js";
 import { requiredChoice } from "../spaces.js";
 import { integrationHref, integrationPath, TARGET_NAMES, targetOf } from "./model.js";
 import { DELIVERY, SOURCE, targetSettings, TRANSFORM } from "./settings.js";
@@ -56,11 +57,12 @@ export async function editIntegration(integration) {
   const { kind } = targetOf(integration);
   /** @type {Setting[]} */
   const settings = [{ path: "name", label: "Name" }, { path: "description", label: "Description" }, ...allSettings(kind)];
-  const before = Object.fromEntries(settings.map((setting) => [setting.path, textOf(setting, integration)]));
-  const isSaved = await formDialog({
+  const address = integrationPath(integration.id);
+  const isSaved = await editDialog({
     title: `Edit ${integration.name}`,
-    action: "Save",
-    fields: [
+    stored: integration,
+    load: () => get(address),
+    fields: (integration) => [
       nameField(integration.name),
       descriptionField(integration.description),
       ...SOURCE.map((setting) => fieldOf(setting, integration)),
@@ -70,10 +72,11 @@ export async function editIntegration(integration) {
       kind !== "republish" &&
         h("p", { class: "hint" }, "*** stands for a stored secret. If you change the address or the CA, enter the secrets again."),
     ],
-    submit: (values) => {
-      // The API refuses the placeholder of a secret, so only changed settings are sent.
-      const changed = settings.filter(({ path }) => values(path) !== before[path]);
-      return sendChanges(integrationPath(integration.id), before, values, requestOf(changed, values));
+    save: (values, changedFields) => {
+      // The fields of a trial of the transform are no settings, and the API refuses the placeholder of an unchanged secret.
+      const changed = settings.filter(({ path }) => changedFields.includes(path));
+      const updateMask = changed.map(({ path }) => path).join(",");
+      return updateMask && send("PATCH", address, { ...requestOf(changed, values), updateMask });
     },
   });
   if (isSaved) reload();

@@ -68,6 +68,7 @@ const TARGETS = {
       PASSWORD,
       { path: "tls", label: "Use TLS", type: "switch" },
       ...TLS,
+      { path: "allowPlaintext", label: "Allow PLAIN without TLS", type: "flag" },
     ],
   },
   postgres: {
@@ -101,8 +102,8 @@ export const TRANSFORM = {
   path: "transform",
   label: "jq program",
   type: "program",
-  example: 'strict | select(.payload.temp > 30) | .topic = "alerts/\\(.levels[1])"',
-  hint: "Each result becomes a message. The input has topic, levels, payload, time, client_id and username.",
+  example: 'select(.payload.temp > 30) | .topic = "alerts/\\(.levels[1])"',
+  hint: "Each result becomes a message, and needs a payload. The input has topic, levels, payload, time, client_id and username.",
 };
 
 /** @type {Setting[]} */

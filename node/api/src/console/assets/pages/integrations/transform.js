@@ -108,8 +108,9 @@ export function transformEditor(integration, sourceOf) {
     const request = { ...source, ...sample, ...targetRules(), topic, transform: control(TRANSFORM.path).value || "." };
     /** @type {{results?: Result[], error?: string, warnings?: string[]}} */
     const { results, error, warnings = [] } = await send("POST", "/mainstay/v1/integrations:tryTransform", request, signal);
-    if (error) return notice("error", h("strong", {}, "The message would become a dead letter."), h("div", {}, code(error)));
-    const outcome = results?.map(resultView) ?? [notice("info", "No result: the message is filtered.")];
+    const outcome = error
+      ? [notice("error", h("strong", {}, "The message would become a dead letter."), h("div", {}, code(error)))]
+      : (results?.map(resultView) ?? [notice("info", "No result: the message is filtered.")]);
     return [...warnings.map((warning) => notice("warning", "Warning: ", warning, ".")), ...outcome];
   }
 

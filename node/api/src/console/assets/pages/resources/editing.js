@@ -1,8 +1,9 @@
 // The dialogs that create, edit and delete a registry, broker or device.
 
-import { send } from "../../app/api.js";
+import { getWithEtag, patchIfMatch, send } from "../../app/api.js";
 import { navigate, reload } from "../../app/router.js";
 import { caller } from "../../app/session.js";
+import { editDialog } from "../../ui/changes.js";
 import { formDialog } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
 import { checkbox, textArea, textField } from "../../ui/form.js";
@@ -63,48 +64,32 @@ export async function createResource(page, kind, parent, title = `Create ${kind.
  * @param {Resource} resource
  */
 export async function editResource(kind, resource) {
-  const before = {
-    name: resource.name ?? "",
-    description: resource.description ?? "",
-    labels: pairLines(resource.labels).join("\n"),
-    topicAliases: pairLines(resource.topicAliases).join("\n"),
-  };
+  const address = apiPath(kind, resource.id);
   const attributes = { rows: 3, class: "mono" };
   const aliasHint = "One ALIAS=TOPIC_PREFIX on each line, such as hall/=$devices/{id}/";
-  const isSaved = await formDialog({
+  const isSaved = await editDialog({
     title: `Edit ${nameOf(resource)}`,
-    action: "Save",
-    fields: [
-      nameField(before.name),
-      descriptionField(before.description),
-      textArea({ name: "labels", label: "Labels", value: before.labels, hint: "One NAME=VALUE on each line.", attributes }),
+    stored: /** @type {Resource & {etag?: string}} */ (resource),
+    load: () => getWithEtag(address),
+    fields: ({ name, description, labels, topicAliases }) => [
+      nameField(name ?? ""),
+      descriptionField(description),
+      textArea({ name: "labels", label: "Labels", value: pairLines(labels).join("\n"), hint: "One NAME=VALUE on each line.", attributes }),
       kind === DEVICE &&
-        textArea({ name: "topicAliases", label: "Topic aliases", value: before.topicAliases, hint: aliasHint, attributes }),
+        textArea({ name: "topicAliases", label: "Topic aliases", value: pairLines(topicAliases).join("\n"), hint: aliasHint, attributes }),
     ],
-    submit: (values) =>
-      sendChanges(apiPath(kind, resource.id), before, values, {
+    save: (values, changed, current) => {
+      const body = {
         name: values("name"),
         description: values("description"),
         labels: parsePairs(values("labels"), "Labels"),
         ...(kind === DEVICE && { topicAliases: parsePairs(values("topicAliases"), "Topic aliases") }),
-      }),
+      };
+      // Without the tag, the API would keep the `mainstay-` labels that the user has removed.
+      return patchIfMatch(address, { ...body, updateMask: changed.join(",") }, current.etag);
+    },
   });
   if (isSaved) reload();
-}
-
-/**
- * Updates only the fields that the user has changed, so that the others keep what was stored meanwhile.
- * @param {string} address
- * @param {Record<string, string>} before The text of each field when the dialog opened, by its name in the mask.
- * @param {import("../../ui/form.js").Values} values
- * @param {object} body
- */
-export async function sendChanges(address, before, values, body) {
-  // A text area turns every line ending into LF.
-  const changed = Object.keys(before).filter((name) => values(name) !== before[name]?.replace(/\r\n?/g, "\n"));
-  if (changed.length === 0) return;
-  await send("PATCH", address, { ...body, updateMask: changed.join(",") });
-  toast("Saved");
 }
 
 /**

@@ -1,13 +1,14 @@
 // The dialogs that create, edit and delete a stream. Each resolves to whether it was submitted.
 
 import { get, send } from "../../app/api.js";
+import { editDialog } from "../../ui/changes.js";
 import { confirmDialog, formDialog } from "../../ui/dialog.js";
 import { textArea, textField } from "../../ui/form.js";
 import { bytes, duration, plural } from "../../ui/format.js";
 import { parseLines } from "../../ui/lines.js";
 import { amount } from "../../ui/sorting.js";
 import { toast } from "../../ui/toast.js";
-import { descriptionField, nameField, sendChanges } from "../resources/editing.js";
+import { descriptionField, nameField } from "../resources/editing.js";
 import { streamPath, streamsPath } from "./model.js";
 
 /** @typedef {import("./model.js").Stream} Stream */
@@ -36,21 +37,17 @@ export function createStream(spaceId, filter) {
 
 /** @param {Stream} stream */
 export function editStream(stream) {
-  const before = {
-    description: stream.description ?? "",
-    mqttTopics: stream.mqttTopics.join("\n"),
-    maxAge: limitText(AGE, stream.maxAge),
-    maxBytes: limitText(SIZE, stream.maxBytes),
-  };
-  return formDialog({
+  return editDialog({
     title: `Edit ${stream.name}`,
-    action: "Save",
-    fields: settingFields(before, true),
-    submit: async (values) => {
+    stored: stream,
+    load: () => get(streamPath(stream)),
+    fields: ({ description = "", mqttTopics, maxAge, maxBytes }) => {
+      const limits = { maxAge: limitText(AGE, maxAge), maxBytes: limitText(SIZE, maxBytes) };
+      return settingFields({ description, mqttTopics: mqttTopics.join("\n"), ...limits }, true);
+    },
+    save: async (values, changed, current) => {
       const body = request(values);
-      const save = () => sendChanges(streamPath(stream), before, values, body);
-      /** @type {Stream} It has grown since the dialog opened. */
-      const current = await get(streamPath(stream));
+      const save = () => send("PATCH", streamPath(stream), { ...body, updateMask: changed.join(",") });
       if (!cuts(body.maxAge, stream.maxAge, current.age) && !cuts(body.maxBytes, stream.maxBytes, current.bytes)) return save();
       const text = `${stream.name} has ${contents(current)}. The oldest exceed the new limits and are discarded. This cannot be undone.`;
       if (!(await confirmDialog({ title: "Discard the oldest messages?", text, action: "Save and discard", submit: save })))

@@ -2,15 +2,16 @@
 
 import { path, send } from "../../app/api.js";
 import { navigate, reload } from "../../app/router.js";
+import { editDialog } from "../../ui/changes.js";
 import { confirmDialog, formDialog } from "../../ui/dialog.js";
 import { checkbox, textArea, textField } from "../../ui/form.js";
 import { pairLines, parsePairs } from "../../ui/lines.js";
 import { toast } from "../../ui/toast.js";
 import { parseRoles } from "../access/role-choice.js";
 import { loadRoles } from "../access/roles.js";
-import { parseRules, ruleLines } from "../access/rules.js";
+import { parseRules } from "../access/rules.js";
 import { generatePassword, showPassword } from "../resources/connect.js";
-import { descriptionField, sendChanges } from "../resources/editing.js";
+import { descriptionField } from "../resources/editing.js";
 import { spaceTitle } from "../spaces.js";
 import { loadLogin, userHref, userName, userPath } from "./model.js";
 import { permissionFields } from "./permission-fields.js";
@@ -54,26 +55,21 @@ export async function createUser(page, space) {
  * @param {User} user
  */
 export async function editUser(page, user) {
-  const before = {
-    name: user.name ?? "",
-    description: user.description ?? "",
-    roles: user.roles?.join(",") ?? "",
-    rules: ruleLines(user.rules).join("\n"),
-    attributes: pairLines(user.attributes).join("\n"),
-    disabled: user.disabled ? "on" : "",
-  };
+  const roles = await loadRoles(page, user.spaceId);
   const hint = "One NAME=VALUE on each line. A rule uses one as ${attr.NAME}.";
-  const isSaved = await formDialog({
+  const attributes = { rows: 2, class: "mono" };
+  const isSaved = await editDialog({
     title: `Edit ${userName(user)}`,
-    action: "Save",
-    fields: [
+    stored: user,
+    load: () => page.get(userPath(user.id)),
+    fields: (user) => [
       user.name && nameField(user.name),
-      descriptionField(before.description),
-      permissionFields(await loadRoles(page, user.spaceId), user),
-      textArea({ name: "attributes", label: "Attributes", value: before.attributes, hint, attributes: { rows: 2, class: "mono" } }),
+      descriptionField(user.description),
+      permissionFields(roles, user),
+      textArea({ name: "attributes", label: "Attributes", value: pairLines(user.attributes).join("\n"), hint, attributes }),
       checkbox({ name: "disabled", label: "Disabled", checked: user.disabled, hint: "Closes its connections and refuses new ones." }),
     ],
-    submit: (values) => sendChanges(userPath(user.id), before, values, { user: specOf(values) }),
+    save: (values, changed) => send("PATCH", userPath(user.id), { user: specOf(values), updateMask: changed.join(",") }),
   });
   if (isSaved) reload();
 }
