@@ -452,12 +452,7 @@ impl SetFlags {
                 self.acl_claim.clone(),
             ),
         ] {
-            // A shell variable that is not set must not remove a check.
-            if given.as_deref() == Some("") && !field.is_empty() {
-                return Err(Error::Usage(format!(
-                    "--{option} is empty; to remove the setting, use --clear {option}"
-                )));
-            }
+            refuse_empty(option, given.as_deref(), field)?;
             changes.set((option, path), field, given)?;
         }
         Ok(())
@@ -479,6 +474,11 @@ impl SetFlags {
             ("description", "description"),
             &mut spec.description,
             self.description.clone(),
+        )?;
+        refuse_empty(
+            "login-field",
+            self.login_field.as_deref(),
+            &spec.login_field,
         )?;
         changes.set(
             ("login-field", "login_field"),
@@ -506,6 +506,16 @@ impl SetFlags {
             changes::list(&self.role),
         )
     }
+}
+
+/// A shell variable that is not set must not remove a check.
+fn refuse_empty(option: &str, given: Option<&str>, stored: &str) -> Result<(), Error> {
+    if given == Some("") && !stored.is_empty() {
+        return Err(Error::Usage(format!(
+            "--{option} is empty; to remove the setting, use --clear {option}"
+        )));
+    }
+    Ok(())
 }
 
 fn public_key(path: &Path) -> Result<Material, iot::Error> {
