@@ -1,12 +1,14 @@
 """A file gives nobody more than it shows, says what outlives its lines, and takes no mistyped reference for a secret."""
 
+import base64
 import json
 import signal
+import socket
 
 import pytest
 from login_service import allow
 from test_apply import apply, attempt, ids
-from test_seed import code
+from test_seed import SECRET, code, token
 
 from support import pki
 from support.cluster import Cluster, binary
@@ -15,6 +17,14 @@ from support.released import released_binary
 from support.spaces import cli, unique
 
 ROLE = '[[broker.role]]\nname = "sensor"\nrules = ["deny all ${attr.room}/secret", "allow all sensors/#"]\n'
+
+
+@pytest.fixture(scope="module")
+def address():
+    """A reserved port that accepts no connection, for the targets that nodes try to reach."""
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield f"127.0.0.1:{reserved.getsockname()[1]}"
 
 
 def head() -> tuple[str, str]:
@@ -84,6 +94,10 @@ HTTP = '[[broker.issuer]]\nname = "x"\nhttp.url = "https://127.0.0.1:1/"\n'
 MQTT = '[[broker.issuer]]\nname = "x"\nmqtt.url = "mqtts://127.0.0.1:1"\n'
 LIMITED = '[[broker.role]]\nname = "x"\nrules = []\n'
 HOOK = '[[broker.integration]]\nname = "x"\nmqtt_topics = ["#"]\ntarget.webhook.url = "http://127.0.0.1:1/"\n'
+TARGET = '[[broker.integration]]\nname = "x"\nmqtt_topics = ["#"]\ntarget.'
+POSTGRES = TARGET + 'postgres.url = "postgres://u@127.0.0.1:1/d"\ntarget.postgres.table = "t"\n'
+KAFKA = TARGET + 'kafka.bootstrap_servers = ["127.0.0.1:1"]\ntarget.kafka.topic = "t"\n'
+CONNECTION = '[[stream_connection]]\ndatabase = "/kept"\nkafka.bootstrap_servers = ["127.0.0.1:1"]\n'
 FIELDS = '{ user = "${username}", password = "${password}", tenant = "a" }'
 
 
@@ -107,8 +121,16 @@ FIELDS = '{ user = "${username}", password = "${password}", tenant = "a" }'
     (LIMITED, "messages_per_second", "5", "0"),
     (LIMITED, "bytes_per_second", "5000", "0"),
     (HOOK, "transform", '"strict | del(.payload.pin)"', '""'),
+    (HOOK.replace("http:", "https:"), "target.webhook.tls.ca_certificate", "CA", '""'),
+    (TARGET + 'mqtt.url = "mqtts://127.0.0.1:1"\n', "target.mqtt.tls.ca_certificate", "CA", '""'),
+    (POSTGRES, "target.postgres.tls.ca_certificate", "CA", '""'),
+    (POSTGRES, "target.postgres.columns", '["temp"]', "[]"),
+    (KAFKA + 'target.kafka.tls.client_key = ""\n', "target.kafka.tls.ca_certificate", "CA", '""'),
+    (CONNECTION + 'kafka.tls.client_key = ""\n', "kafka.tls.ca_certificate", "CA", '""'),
+    (HTTP, "http.reply", '"JSON"', '"EMQX"'),
 ], ids=lambda value: value if value.replace("_", "").replace(".", "").isalpha() else "")
-def test_only_a_written_value_lifts_a_restriction(cluster, tmp_path, table, key, restricting, lifting):
+def test_only_a_written_value_lifts_a_restriction(cluster, tmp_path, address, table, key, restricting, lifting):
+    table = table.replace("127.0.0.1:1", address)
     text = f'[[registry]]\nname = "{unique("registry")}"\n{table.replace("[[broker.", "[[registry.")}'
     restricting = json.dumps(pki.root(tmp_path).pem().decode()) if restricting == "CA" else restricting
     apply(cluster, f"{text}{key} = {restricting}")
@@ -117,6 +139,69 @@ def test_only_a_written_value_lifts_a_restriction(cluster, tmp_path, table, key,
     assert "it keeps" in said and key in said
     assert [change.split()[0] for change in apply(cluster, f"{text}{key} = {lifting}")] == ["updated"]
     assert not warnings(cluster, text)
+
+
+def test_only_the_labels_that_are_settings_outlast_their_omission(cluster):
+    name = unique("broker")
+    text = f'[[broker]]\nname = "{name}"\n'
+    apply(cluster, text + 'labels = { mainstay-full-queue = "hold", team = "a" }')
+    assert "it keeps labels.mainstay-full-queue" in warnings(cluster, text)
+    assert cli(cluster, "broker", "get", name)["labels"] == {"mainstay-full-queue": "hold"}
+
+
+def test_only_allow_plaintext_turns_off_the_tls_of_kafka(cluster, address):
+    text = head()[1] + KAFKA.replace("127.0.0.1:1", address)
+    apply(cluster, text + "target.kafka.tls = {}")
+    assert apply(cluster, text) == []
+    assert "target.kafka.tls" in apply(cluster, text + "target.kafka.allow_plaintext = true", "--dry-run")[1]
+
+
+@pytest.mark.parametrize("table", [JWT, '[[broker.user]]\nname = "u"\nrules = ["allow publish a"]\n'], ids=["issuer", "user"])
+@pytest.mark.parametrize("role", ["sensor", "metered"])
+def test_a_role_that_allows_and_restricts_is_not_dropped_by_omission(cluster, table, role):
+    text = head()[1] + '[[broker.role]]\nname = "metered"\nrules = ["allow read c"]\nmax_connections = 1\n' + table
+    apply(cluster, f'{text}roles = ["{role}"]')
+    status, _, error = attempt(cluster, text)
+    assert status == 1 and f"roles: required, since it has the role {role}" in error, error
+    assert len(apply(cluster, text + "roles = []")) == 1
+
+
+def test_an_issuer_does_not_readmit_a_pruned_user_with_other_permissions(cluster):
+    name, text = head()
+    text += JWT.replace("a2tr" * 12, base64.b64encode(SECRET).decode()) + 'create_limit = 9\nroles = ["readwrite"]\n'
+    users = {"blocked": "disabled = true", "reader": 'roles = ["readonly"]', "plain": ""}
+    broker = ids(cluster, text + "".join(f'[[broker.user]]\nname = "{one}"\n{keys}\n' for one, keys in users.items()))[name]
+    assert sorted(apply(cluster, text)) == [f"deleted user {name}/plain", f"updated user {name}/reader"]
+    assert [code(cluster, f"{broker}/{one}", token(one)) == 0 for one in users] == [False, False, True]
+    assert apply(cluster, text) == []
+
+
+def test_a_renamed_issuer_needs_the_revocations_of_the_old_one(cluster, tmp_path):
+    (name, text), ca = head(), pki.root(tmp_path)
+    text += f'[[broker.issuer]]\nname = "factory"\nca.certificates = {json.dumps(ca.pem().decode())}\n'
+    crl = f"crl = {json.dumps(ca.crl(serials=[5]).decode())}"
+    apply(cluster, text + crl)
+    renamed = text.replace('"factory"', '"works"')
+    status, _, error = attempt(cluster, renamed)
+    assert status == 1 and 'has revoked certificates that issuer "works" would admit' in error, error
+    assert apply(cluster, renamed + crl) == [f"created issuer {name}/works", f"deleted issuer {name}/factory"]
+
+
+@pytest.mark.parametrize("route", ['listener = "mqtt"', 'server_name = "closed.example.org"'], ids=["listener", "name"])
+def test_a_pruned_route_does_not_fall_to_an_anonymous_one(cluster, route):
+    text = head()[1] + "[[broker.user]]\nanonymous = true\n"
+    default = "[[broker.route]]\nallow_anonymous = true\n"
+    apply(cluster, f"{text}{default}[[broker.route]]\n{route}")
+    status, _, error = attempt(cluster, text + default)
+    apply(cluster, text)
+    assert status == 1 and "admits more anonymous clients" in error, error
+
+
+def test_an_empty_option_does_not_reset_the_login_field(cluster):
+    name, text = head()
+    apply(cluster, text + JWT + 'login_field = "email"')
+    status, _, error = cluster.run("issuer", "set", "x", "--login-field", "", "--broker", name)
+    assert status == 2 and "--clear login-field" in error, error
 
 
 def test_a_rotated_key_leaves_the_checks_of_its_issuer(cluster):
@@ -163,7 +248,7 @@ def test_a_dry_run_names_the_keys_and_no_value(cluster):
         """
 
     apply(cluster, text("hidden-1", "readonly", 1, 'mainstay-on-denied = "ignore"'))
-    edited = text("hidden-2", "readwrite", 2, "")
+    edited = text("hidden-2", "readwrite", 2, 'mainstay-on-denied = "refuse"')
     assert apply(cluster, edited, "--dry-run") == [
         f"updated broker {name}", "  changes labels.mainstay-on-denied",
         f"updated integration {name}/hook", "  changes delivery.batch_size, target.webhook.bearer_token, transform",

@@ -2,9 +2,11 @@
 
 import json
 import re
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from test_apply import apply, attempt
+from test_apply import apply, attempt, ids
 
 from support.cluster import Cluster
 from support.spaces import cli, unique
@@ -51,3 +53,47 @@ def test_a_plan_undoes_no_later_edit(cluster: Cluster, edit: list[str]) -> None:
     plan = planned(cluster, text)
     apply(cluster, f'[[broker]]\nname = "{unique("unrelated")}"')
     assert f"updated role {name}/guest" in apply(cluster, text, "--plan", plan)
+
+
+@pytest.mark.parametrize("path, restriction, key", [
+    ("roles/r", {"limits": {"maxConnections": 1}}, "maxConnections"),
+    ("issuers/i", {"spec": {"jwt": {"audience": "only-mqtt"}}}, "only-mqtt"),
+], ids=["role", "issuer"])
+def test_a_run_undoes_no_concurrent_restriction(cluster: Cluster, path: str, restriction: dict[str, object], key: str) -> None:
+    name, api = unique("broker"), cluster.apis[0]
+    text = f"""
+        [[broker]]
+        name = "{name}"
+        role = [{{ name = "r", description = "old", rules = [] }}]
+        issuer = [{{ name = "i", description = "old", jwt.keys = [{{ secret = "{"a2tr" * 12}" }}] }}]
+    """
+    url = f"/mainstay/v1/spaces/{ids(cluster, text)[name]}/{path}"
+    # Hashing these passwords takes most of a run, and comes between its read and its writes.
+    text = text.replace('"old"', '"new"') + "".join(f'[[broker.user]]\nname = "u{n}"\npassword = "p"\n' for n in range(20))
+    begun = time.monotonic()
+    planned(cluster, text)
+    seconds = time.monotonic() - begun
+    with ThreadPoolExecutor() as pool:
+        run = pool.submit(attempt, cluster, text)
+        time.sleep(seconds / 2)
+        api.good("POST", url, restriction)
+        status, _, error = run.result()
+    assert status == 0 or "stopped after" in error, error
+    assert key in json.dumps(api.good("GET", url))
+
+
+def test_a_role_changes_after_users_leave_it_and_before_others_join(cluster: Cluster) -> None:
+    name = unique("broker")
+
+    def text(staff: str, guest: str, **users: str) -> str:
+        roles = f'{{ name = "staff", rules = ["allow read {staff}"] }}, {{ name = "guest", rules = ["allow read {guest}"] }}'
+        tables = "".join(f'[[broker.user]]\nname = "{user}"\n{keys}\n' for user, keys in users.items())
+        return f'[[broker]]\nname = "{name}"\nrole = [{roles}]\n{tables}'
+
+    staff, guest = 'roles = ["staff"]', 'roles = ["guest"]'
+    apply(cluster, text("a", "b", joins=guest, leaves=staff, denied=staff))
+    users = {"joins": staff, "leaves": guest, "denied": f'{staff}\nrules = ["deny all secret"]'}
+    status, _, error = attempt(cluster, text("#", "c", **users))
+    assert status == 1 and "apply the change of the role separately" in error, error
+    changes = apply(cluster, text("#", "b", **users))
+    assert [change.split("/")[1] for change in changes] == ["leaves", "denied", "staff", "joins"]

@@ -87,7 +87,7 @@ pub(super) fn as_request(stored: &Integration) -> CreateIntegrationRequest {
 }
 
 /// The request that creates it, with its secrets.
-pub(super) fn connection_request(stored: &StreamConnection) -> proto::SetStreamConnectionRequest {
+pub(crate) fn connection_request(stored: &StreamConnection) -> proto::SetStreamConnectionRequest {
     proto::SetStreamConnectionRequest {
         folder_id: stored.folder.to_string(),
         database: stored.database.to_string(),

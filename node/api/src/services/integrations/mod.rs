@@ -7,7 +7,7 @@ pub(super) mod changes;
 mod connections;
 mod dead_letters;
 pub(super) mod lookup;
-mod messages;
+pub(super) mod messages;
 mod repeated;
 pub(super) mod replay_status;
 pub(super) mod settings;

@@ -117,7 +117,7 @@ impl Planner<'_> {
                 {
                     self.keep_issued(space, table, &mut user);
                 }
-                self.keep_user_restrictions(space.id, table, &mut user);
+                self.keep_user_restrictions(space.id, table, &mut user)?;
                 self.edit_access(match present {
                     Some(present) => AccessEdit::UpdateIdentity {
                         update: user,
@@ -152,14 +152,15 @@ impl Planner<'_> {
             let mut kept = Vec::new();
             if let Some(stored) = known.as_deref().filter(|_| self.mode == Mode::Apply) {
                 let written = settings(&spec)?;
-                kept = self.keep_issuer_checks(space.id, (table, &written), stored, &mut spec);
+                kept = self.keep_issuer_checks(space.id, (table, &written), stored, &mut spec)?;
             }
-            let settings = settings(&spec).map_err(|error| name_kept_keys(error, &kept))?;
+            let settings =
+                settings(&spec).map_err(|error| name_kept_keys(error, "issuer", &kept))?;
             let crl = crl
                 .map(|crl| revocations(crl, &settings.trust))
                 .transpose()?;
             let options = access::issuer_options(&self.before, &spec)
-                .map_err(|error| name_kept_keys(error, &kept))?;
+                .map_err(|error| name_kept_keys(error, "issuer", &kept))?;
             check_unique(names.insert(name.to_owned()))?;
             let known = known.map(|one| one.id);
             let id = known.map_or_else(new_id, Ok)?;
@@ -328,7 +329,7 @@ impl Planner<'_> {
     }
 
     /// Also returns its CRL.
-    fn read_issuer<'t>(
+    pub(super) fn read_issuer<'t>(
         &self,
         space: SpaceId,
         table: &'t RequestTable,
@@ -394,14 +395,14 @@ pub(super) fn is_built_in(space: SpaceId, role: &str) -> bool {
 }
 
 /// The cause of an error may be a value that is not in the file.
-fn name_kept_keys(error: Status, kept: &[String]) -> Status {
+pub(super) fn name_kept_keys(error: Status, kind: &str, kept: &[String]) -> Status {
     if kept.is_empty() {
         return error;
     }
     let (cause, kept) = (error.message(), kept.join(", "));
     Status::new(
         error.code(),
-        format!("{cause}; the issuer keeps {kept}, which its table omits"),
+        format!("{cause}; the {kind} keeps {kept}, which its table omits"),
     )
 }
 

@@ -15,13 +15,14 @@ use mainstay_targets::transform;
 use tonic::Status;
 
 use super::{
+    access::name_kept_keys,
     place::Place,
     planner::{Mode, Planner, Space},
 };
 use crate::{
     context::{api_context::new_id, prose::counted},
     services::integrations::{
-        SettingsRules, changes::check_not_partitioned, check_level, transforms,
+        SettingsRules, changes::check_not_partitioned, check_level, messages, transforms,
     },
 };
 
@@ -47,11 +48,13 @@ impl Planner<'_> {
                 .named(&space.id, &request.name)
                 .cloned();
             let id = present.as_ref().map_or_else(new_id, |one| Ok(one.id))?;
-            if let Some(present) = present.as_ref().filter(|_| self.mode == Mode::Apply) {
-                let stored = transform::program(&present.settings.target);
-                self.keep_transform((&request.name, table), &mut request.transform, stored);
-            }
-            let mut settings = rules.integration(id, space.id, &request)?;
+            let stored = present.as_ref().filter(|_| self.mode == Mode::Apply);
+            let kept = stored.map_or_else(Vec::new, |stored| {
+                self.keep_integration(table, &mut request, stored)
+            });
+            let mut settings = rules
+                .integration(id, space.id, &request)
+                .map_err(|error| name_kept_keys(error, "integration", &kept))?;
             let object = ObjectKey::Integration(space.id, request.name.as_str().into());
             if !self.begin_table(object, Some(id), present.is_some()) {
                 continue;
@@ -124,7 +127,7 @@ impl Planner<'_> {
                 let message = "expected no folder_id: the file's folder applies";
                 return Err(Status::invalid_argument(message));
             }
-            let request: SetStreamConnectionRequest = document.reader.read(&table)?;
+            let mut request: SetStreamConnectionRequest = document.reader.read(&table)?;
             let database = request.database.as_str();
             if !databases.insert(database.to_owned()) {
                 let message = "database: an earlier connection has the same";
@@ -136,6 +139,11 @@ impl Planner<'_> {
                 .connection(folder, database)
                 .cloned();
             let id = present.as_ref().map_or_else(new_id, |one| Ok(one.id))?;
+            let stored = present.as_ref().filter(|_| self.mode == Mode::Apply);
+            let stored = stored.and_then(|stored| messages::connection_request(stored).kafka);
+            if let Some((new, old)) = request.kafka.as_mut().zip(stored) {
+                self.keep_connection((database, &table), new, old);
+            }
             let wanted = StreamConnection {
                 id,
                 folder: folder.clone(),

@@ -308,9 +308,10 @@ impl Step {
 pub(super) fn refused(refusal: Refusal, edit: Option<&Edit>, catalog: &Catalog) -> Status {
     match (refusal, edit) {
         (Refusal::Conflict(Conflict::Stale), _) => Status::aborted(refusal.to_string()),
-        (Refusal::Conflict(conflict), Some(Edit::Access(edit))) => {
-            access_conflict::status(conflict, edit, catalog)
-        }
+        (
+            Refusal::Conflict(conflict),
+            Some(Edit::Access(edit) | Edit::AccessIfUnchanged(edit, _)),
+        ) => access_conflict::status(conflict, edit, catalog),
         (Refusal::Conflict(found), Some(Edit::Stream(edit))) => {
             // A file has no such key.
             let status = conflict::of_stream(found, edit);
@@ -319,11 +320,12 @@ pub(super) fn refused(refusal: Refusal, edit: Option<&Edit>, catalog: &Catalog) 
                 status.message().trim_start_matches("space_id: "),
             )
         }
-        (Refusal::Conflict(Conflict::TooMany), Some(Edit::Integration(_))) => {
-            Status::failed_precondition(format!(
-                "a registry or broker has at most {SPACE_INTEGRATIONS} integrations"
-            ))
-        }
+        (
+            Refusal::Conflict(Conflict::TooMany),
+            Some(Edit::Integration(_) | Edit::IntegrationIfUnchanged(..)),
+        ) => Status::failed_precondition(format!(
+            "a registry or broker has at most {SPACE_INTEGRATIONS} integrations"
+        )),
         (Refusal::Conflict(Conflict::IdTaken | Conflict::NameTaken { .. }), _) => {
             Status::already_exists(refusal.to_string())
         }

@@ -1,6 +1,7 @@
 //! Compares a file with the cluster, and tries each edit on a copy of the state. It proposes nothing.
 //!
 //! `resources`, `access`, `integrations`, `streams`, `prune`, `restrictions` and `leftovers` add the methods for their tables.
+//! `order` and `reopening` check the steps together.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -169,6 +170,7 @@ impl Planner<'_> {
     pub(super) fn edit(&mut self, edit: Edit) -> Result<(), Status> {
         let warnings = secret_lookalikes::check(&self.trial, &edit)?;
         self.warn_of_step(warnings);
+        let edit = self.trial.if_unchanged(edit);
         let Some(step) = self.plan.steps.last_mut() else {
             return Ok(());
         };
@@ -304,6 +306,8 @@ impl Planner<'_> {
             self.space(Space { id, place, tables }).await?;
             self.space_name = "".into();
         }
+        self.place = Place::default();
+        self.check_pruned_routes()?;
         self.connections(&folder)
     }
 
@@ -319,9 +323,13 @@ impl Planner<'_> {
         if self.prunes(space) {
             self.prune_devices(space).await?;
         }
+        let first_role = self.plan.steps.len();
         self.roles(space)?;
         self.users(space).await?;
         self.section(space, Self::issuers, Self::prune_issuers)?;
+        self.place = space.place;
+        self.check_pruned_issuers(space.id)?;
+        self.order_roles(space.id, first_role)?;
         self.section(space, Self::set_routes, Self::prune_routes)?;
         if self.prunes(space) {
             self.prune_roles(space)?;

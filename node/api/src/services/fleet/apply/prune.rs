@@ -28,6 +28,7 @@ impl Planner<'_> {
     pub(super) async fn prune_users(&mut self, space: Space<'_>) -> Result<(), Status> {
         let listed = BTreeSet::from_iter(space.tables.user.iter().map(|user| user.name.as_str()));
         let catalog = self.before.catalog().clone();
+        let issuers = self.creating_issuers(space);
         self.place = space.place;
         for user in Vec::from_iter(catalog.list(&ResourceParent::User(space.id), None)) {
             tokio::task::coop::consume_budget().await;
@@ -38,6 +39,9 @@ impl Planner<'_> {
                 continue;
             };
             let object = ObjectKey::User(space.id, Arc::clone(&own.settings.login));
+            if self.keep_as_disabled((&object, user), &own.settings, &issuers)? {
+                continue;
+            }
             self.prune(object, Some(id), Edit::Delete { id })?;
             let spared = self.trial.catalog().identity(&id).cloned();
             if let Some(spared) = spared.filter(|spared| spared.settings != own.settings) {
@@ -125,7 +129,8 @@ impl Planner<'_> {
 
     pub(super) fn prune_routes(&mut self, space: Space<'_>) -> Result<(), Status> {
         let catalog = self.trial.catalog().clone();
-        for (key, route) in catalog.routes() {
+        // The default route goes first, so that it does not take over the connections of the others meanwhile.
+        for (key, route) in Vec::from_iter(catalog.routes()).into_iter().rev() {
             if route.space == space.id && !self.routes.contains(key) {
                 let edit = AccessEdit::DeleteRoute { key: key.clone() };
                 self.prune(ObjectKey::Route(key.clone()), None, access(edit))?;

@@ -163,6 +163,7 @@ impl Planner<'_> {
         settings.name = wanted.name;
         if present.space().is_some() {
             settings.labels = wanted.labels;
+            self.keep_labels(present, &mut settings);
         }
         if settings != present.settings {
             self.edit(Edit::Update {

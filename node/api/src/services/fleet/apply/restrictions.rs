@@ -5,16 +5,32 @@ use std::sync::Arc;
 
 use mainstay_core::{
     ids::SpaceId,
-    state::catalog::{Catalog, IdentityUpdate, Issuer, IssuerSettings, Trust, UserLimits},
+    limits::labels::SETTING_PREFIX,
+    state::{
+        catalog::{
+            Catalog, FULL_QUEUE_LABEL, IdentityUpdate, Issuer, IssuerSettings, Resource, Settings,
+            Trust, UserLimits,
+        },
+        config_file::{Deferral, ObjectKey},
+        integrations::Integration,
+    },
 };
-use mainstay_proto::mainstay::v1::{IssuerSpec, TargetTls, issuer_spec};
+use mainstay_proto::mainstay::v1::{
+    CreateIntegrationRequest, IssuerSpec, KafkaTarget, TargetTls, http_trust::Reply, issuer_spec,
+    target::Kind,
+};
+use mainstay_targets::transform;
 use serde_json::Value as Json;
+use tonic::Status;
 
 use super::{
+    access::is_built_in,
     file::{RequestTable, User},
     planner::Planner,
 };
 use crate::{context::to_proto, mqtt::auth::service::ServiceSettings};
+
+const TARGET_REMEDY: &str = "write \"\", [] or, for Kafka's tls, allow_plaintext = true";
 
 /// Collects the omitted keys of one table that keep their stored values.
 struct KeptKeys<'a> {
@@ -28,10 +44,10 @@ impl Planner<'_> {
         space: SpaceId,
         table: &User,
         user: &mut IdentityUpdate,
-    ) {
+    ) -> Result<(), Status> {
         let catalog = self.trial.catalog().clone();
         let Some(stored) = catalog.identity(&user.id) else {
-            return;
+            return Ok(());
         };
         let (old, new, mut kept) = (&stored.settings, &mut user.settings, Vec::new());
         if table.rules.is_none() && !stored.granted.has_rules {
@@ -52,7 +68,7 @@ impl Planner<'_> {
             kept.push(format!("the roles {:?} instead of readwrite", old.roles));
         }
         if table.roles.is_none() && table.rules.is_some() {
-            new.roles = restricting_roles(&catalog, space, &old.roles);
+            new.roles = restricting_roles(&catalog, space, &old.roles)?;
             kept.extend(new.roles.iter().map(|name| format!("the role {name}")));
         }
         // A deny rule with an attribute that is missing matches nothing.
@@ -82,6 +98,7 @@ impl Planner<'_> {
             &kept,
             "give roles, rules and attributes",
         );
+        Ok(())
     }
 
     /// A stored limit of 0 restricts nothing, so it is not kept.
@@ -119,7 +136,7 @@ impl Planner<'_> {
         (table, written): (&RequestTable, &IssuerSettings),
         stored: &Issuer,
         spec: &mut IssuerSpec,
-    ) -> Vec<String> {
+    ) -> Result<Vec<String>, Status> {
         let (old, options) = (&stored.settings, &stored.options);
         let mut kept = KeptKeys {
             table,
@@ -180,33 +197,93 @@ impl Planner<'_> {
                 to_proto::labels(&old.attribute_fields),
             );
         }
-        let roles = restricting_roles(self.trial.catalog(), space, &old.roles);
-        kept.keep(
-            "roles",
-            &mut spec.roles,
-            Vec::from_iter(roles.iter().map(ToString::to_string)),
-        );
+        if !has_key(table, "roles") {
+            let roles = restricting_roles(self.trial.catalog(), space, &old.roles)?;
+            kept.keep(
+                "roles",
+                &mut spec.roles,
+                Vec::from_iter(roles.iter().map(ToString::to_string)),
+            );
+        }
         self.warn_of_kept(
             ("issuer", &stored.name),
             &kept.keys,
             "write a value, such as \"\" or false,",
         );
+        Ok(kept.keys)
+    }
+
+    /// A transform or a list of columns may be what keeps topics or fields from a target, and TLS what keeps its secret from
+    /// another server. Returns the keys that it has added to `request`.
+    pub(super) fn keep_integration(
+        &mut self,
+        table: &RequestTable,
+        request: &mut CreateIntegrationRequest,
+        stored: &Integration,
+    ) -> Vec<String> {
+        let mut kept = KeptKeys {
+            table,
+            keys: Vec::new(),
+        };
+        kept.keep(
+            "transform",
+            &mut request.transform,
+            transform::program(&stored.settings.target),
+        );
+        let new = request
+            .target
+            .as_mut()
+            .and_then(|target| target.kind.as_mut());
+        match new.zip(mainstay_targets::decode(stored).kind) {
+            Some((Kind::Webhook(new), Kind::Webhook(old))) => {
+                kept.keep_ca("target.webhook.tls.ca_certificate", &mut new.tls, old.tls);
+            }
+            Some((Kind::Mqtt(new), Kind::Mqtt(old))) => {
+                kept.keep_ca("target.mqtt.tls.ca_certificate", &mut new.tls, old.tls);
+            }
+            Some((Kind::Postgres(new), Kind::Postgres(old))) => {
+                kept.keep_ca("target.postgres.tls.ca_certificate", &mut new.tls, old.tls);
+                kept.keep("target.postgres.columns", &mut new.columns, old.columns);
+            }
+            Some((Kind::Kafka(new), Kind::Kafka(old))) => kept.keep_kafka("target.kafka", new, old),
+            _ => {}
+        }
+        self.warn_of_kept(("integration", &request.name), &kept.keys, TARGET_REMEDY);
         kept.keys
     }
 
-    /// A transform may be what keeps topics or fields from a target.
-    pub(super) fn keep_transform(
+    pub(super) fn keep_connection(
         &mut self,
-        (name, table): (&str, &RequestTable),
-        transform: &mut String,
-        stored: String,
+        (database, table): (&str, &RequestTable),
+        new: &mut KafkaTarget,
+        old: KafkaTarget,
     ) {
         let mut kept = KeptKeys {
             table,
             keys: Vec::new(),
         };
-        kept.keep("transform", transform, stored);
-        self.warn_of_kept(("integration", name), &kept.keys, "write transform = \"\"");
+        kept.keep_kafka("kafka", new, old);
+        self.warn_of_kept(("stream_connection", database), &kept.keys, TARGET_REMEDY);
+    }
+
+    /// Keeps the labels that are settings, except one whose removal is already deferred.
+    pub(super) fn keep_labels(&mut self, present: &Resource, new: &mut Settings) {
+        let object = ObjectKey::of_resource(&present.parent, present.name(), present.id);
+        let deferral = self.before.managed().deferred.get(&object);
+        let is_ending = matches!(deferral, Some(Deferral::Hold { has_label: false }));
+        let mut kept = Vec::new();
+        for (name, value) in &present.settings.labels {
+            let is_removed = is_ending && &**name == FULL_QUEUE_LABEL;
+            if name.starts_with(SETTING_PREFIX) && !is_removed && !new.labels.contains_key(name) {
+                new.labels.insert(Arc::clone(name), Arc::clone(value));
+                kept.push(format!("labels.{name}"));
+            }
+        }
+        self.warn_of_kept(
+            (present.parent.kind(), present.name()),
+            &kept,
+            "give another value",
+        );
     }
 
     fn warn_of_kept(&mut self, (kind, name): (&str, &str), kept: &[String], remedy: &str) {
@@ -228,8 +305,7 @@ impl KeptKeys<'_> {
         }
     }
 
-    /// Returns whether the service is of the stored kind. `reply` is not kept, since a format that fitted one service could
-    /// take the refusals of another for acceptances.
+    /// Returns whether the service is of the stored kind.
     fn keep_service(
         &mut self,
         new: &mut issuer_spec::Trust,
@@ -240,6 +316,7 @@ impl KeptKeys<'_> {
                 issuer_spec::Trust::Http(new),
                 [ServiceSettings::Http(written), ServiceSettings::Http(old)],
             ) => {
+                let old_reply = old.reply();
                 let [cache, old_cache] = [written.cache, old.cache]
                     .map(|time| time.map(|time| (time.seconds, time.nanos)));
                 if old_cache < cache {
@@ -247,6 +324,10 @@ impl KeptKeys<'_> {
                 }
                 if written.fields != old.fields {
                     self.keep("http.fields", &mut new.fields, old.fields);
+                }
+                // The default takes a 204 for an acceptance, as only STATUS does too.
+                if matches!(old_reply, Reply::Json | Reply::Text) {
+                    self.keep("http.reply", &mut new.reply, old_reply.into());
                 }
                 self.keep("http.restricted", &mut new.restricted, old.restricted);
                 self.keep_ca("http.tls.ca_certificate", &mut new.tls, old.tls);
@@ -259,6 +340,16 @@ impl KeptKeys<'_> {
             }
             _ => false,
         }
+    }
+
+    /// Even an empty `tls` turns TLS on, so no value of it can turn TLS off.
+    fn keep_kafka(&mut self, path: &str, new: &mut KafkaTarget, old: KafkaTarget) {
+        if new.allow_plaintext && new.tls.is_none() {
+            return;
+        }
+        let empty = old.tls.as_ref().map(|_| TargetTls::default());
+        self.keep(&format!("{path}.tls"), &mut new.tls, empty);
+        self.keep_ca(&format!("{path}.tls.ca_certificate"), &mut new.tls, old.tls);
     }
 
     fn keep_ca(
@@ -278,13 +369,28 @@ impl KeptKeys<'_> {
     }
 }
 
-/// The roles that only deny or limit.
-fn restricting_roles(catalog: &Catalog, space: SpaceId, names: &[Arc<str>]) -> Vec<Arc<str>> {
-    let allows_nothing = |name: &&Arc<str>| {
-        let role = catalog.role(&space, name);
-        role.is_some_and(|role| role.rules.iter().all(|rule| !rule.is_allowed))
-    };
-    names.iter().filter(allows_nothing).cloned().collect()
+/// The roles that only deny or limit. Fails for one that also allows something: keeping it and dropping it could each give more
+/// than the table shows.
+fn restricting_roles(
+    catalog: &Catalog,
+    space: SpaceId,
+    names: &[Arc<str>],
+) -> Result<Vec<Arc<str>>, Status> {
+    let mut kept = Vec::new();
+    for name in names.iter().filter(|name| !is_built_in(space, name)) {
+        let Some(role) = catalog.role(&space, name) else {
+            continue;
+        };
+        let denials = role.rules.iter().filter(|rule| !rule.is_allowed).count();
+        if denials == role.rules.len() {
+            kept.push(Arc::clone(name));
+        } else if denials > 0 || !catalog.role_limits(&space, name).is_empty() {
+            return Err(Status::failed_precondition(format!(
+                "roles: required, since it has the role {name}, which both allows and restricts; list that role, or write roles = []"
+            )));
+        }
+    }
+    Ok(kept)
 }
 
 /// A table may also spell a key as JSON does, such as `aclClaim`.

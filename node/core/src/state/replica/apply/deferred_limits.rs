@@ -33,7 +33,7 @@ impl Replica {
     /// Gives an edit the present limit if its own would drop messages, and returns that as a deferral.
     pub(super) fn keep_limit(&self, object: &ObjectKey, edit: &mut Edit) -> Option<Deferral> {
         let edit = match edit {
-            Edit::Integration(edit) => edit,
+            Edit::Integration(edit) | Edit::IntegrationIfUnchanged(edit, _) => edit,
             Edit::Update { id, settings, .. } => return self.keep_hold(id, settings),
             Edit::Stream(edit) => {
                 let StreamEdit::Update {
