@@ -174,7 +174,9 @@ def test_import_replaces_only_the_list_that_is_given(broker, tmp_path):
     broker.cli("user", "import", file, "--role", "readwrite")
     assert permissions() == (["readwrite"], ["secret/#"])
     code, _, err = broker.run("user", "import", file, "--rule", "allow read a")
-    assert code == 0 and "keep the role readwrite" in err and permissions() == (["readwrite"], ["a"])
+    assert code == 1 and "has a deny rule" in err and permissions() == (["readwrite"], ["secret/#"])
+    code, _, err = broker.run("user", "import", file, "--rule", "deny read secret/#", "--rule", "allow read a")
+    assert code == 0 and "keep the role readwrite" in err and permissions() == (["readwrite"], ["secret/#", "a"])
 
 
 @pytest.mark.parametrize(

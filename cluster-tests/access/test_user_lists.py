@@ -22,6 +22,12 @@ HASHES = {
     "mysql": "*" + hashlib.sha1(b"hunter2").hexdigest().upper(),
     "base64": base64.b64encode(bytes.fromhex(SHA256)).decode(),
     "ldap": "{SHA}" + base64.b64encode(hashlib.sha1(b"hunter2").digest()).decode(),
+    "rabbitmq": base64.b64encode(b"salt" + bytes.fromhex(SHA256)).decode(),
+    "unpadded": base64.b64encode(bytes.fromhex(SHA256)).decode().rstrip("="),
+    "shadow": "!" + BCRYPT,
+    "salted": f"hunter2:100:{SHA256}",
+    "jasypt": "ENC(hunter2)",
+    "dovecot": "{PLAIN}hunter2",
     "go-auth": "PBKDF2$sha512$100000$hunter2hunter2$hunter2hunter2",
 }
 REFUSED = {
@@ -41,8 +47,15 @@ REFUSED = {
     "chinese": ("用户名,密码\nann,hunter2\n", HEADER),
     "title": ("Exported by Ann,2027-01-09\nname,password\nann,hunter2\n", HEADER),
     "no-header": ("ann,hunter2\n", HEADER),
-    "names-below-ids": (f"{ID},hunter2\nTotal,1\n", ":2:1: a list of names needs a header"),
+    "names-below-ids": (f"{ID},hunter2\nann,1\n", ":2:1: a list of names needs a header"),
+    "uneven-spaces": (f"{ID}, hunter2\n{ID[:-1]}2,hunter2\n", ":2:22: the first password follows a space"),
     "joined": ("name,password\nann,hunter2\nusername,pwd\nbob,hunter2\n", ":3:1: the line may be another header"),
+    **{name: (f"name,password\nann,hunter2\n{line}\n", ":3:1: the line may be another header or a footer") for name, line in
+       {"other-header": "username,secret", "total": "Total,2", "footer": "Exported by Ann,2027-01-09"}.items()},
+    "long-header": ("devicenamefromportal,secret\n", HEADER),
+    "unknown-column": ("логин;пароль;заблокирован\nann;hunter2;да\n", 'the column "заблокирован" may restrict a login'),
+    "display-name": ("user_id,name,password\nann,Ann Lee,hunter2\n", 'the column "user_id" may be the login'),
+    "redacted": ("name,password\nann,[REDACTED]\n", ":2:5: the password is a placeholder"),
     "comment": ("password,name\nhunter2,ann\n# spare, unused\n", ":3:1: the line may be a comment"),
     "status": ("name,password,status\nann,hunter2,blocked\n", 'the column "status" may restrict a login'),
     "role": ("name,password,role\nann,hunter2,readonly\n", 'the column "role" may restrict a login'),
@@ -74,10 +87,12 @@ def test_an_ambiguous_list_is_refused_with_its_cause(broker, file, case):
 @pytest.mark.parametrize(("text", "name", "password", "note"), [
     ("user_id,password,is_superuser\nann,1234,true\n", "ann", "1234", 'ignored the column "is_superuser"'),
     ("Users\nname;site;password\nann;hall;1234\n", "ann", "1234", 'ignored the column "site", the title in line 1'),
+    ('name,password,#group\n #bob,1,a\n // eve,2,a\nuser,"2027-01-09",a\n', "user", "2027-01-09", 'the column "#group"'),
     (f"name,plain_password\nann,{SHA256}\n", "ann", SHA256, ""),
     ("username,password_hash\n" + entry("ann").replace(":", ","), "ann", password_of("ann"), ""),
     (f"{ID},1234\n", ID, "1234", ""),
-], ids=["emqx", "title", "plain", "supported-hash", "id"])
+    (f"{ID}, 1234\n", ID, "1234", "the space after a separator"),
+], ids=["emqx", "title", "marked", "plain", "supported-hash", "id", "id-and-space"])
 def test_a_list_gives_its_login_and_names_what_it_ignores(broker, file, text, name, password, note):
     file.write_text(text)
     code, _, err = broker.run("user", "import", file)
@@ -108,8 +123,10 @@ def test_the_api_removes_no_restriction_that_an_import_omits(cluster, broker, fi
     broker.user("ann", "--role", "site", *user)
     (before,) = api.get(url)["users"]
     whole = {key: before[key] for key in ("name", "rules", "roles", "attributes") if key in before}
-    status, error = api.call("POST", f"{url}:import", {"users": [{key: whole[key] for key in whole if key != field}]})
-    assert status == 400 and error["code"] == PRECONDITION and f"users[0].{field}: " in error["message"], error
+    other = {"rules": [{"effect": "ALLOW", "action": "READ", "filter": "a"}], "roles": ["readwrite"], "attributes": {"a": "b"}}
+    for value in (type(other[field])(), other[field]):
+        status, error = api.call("POST", f"{url}:import", {"users": [whole | {field: value}]})
+        assert status == 400 and error["code"] == PRECONDITION and f"users[0].{field}: " in error["message"], error
     assert api.get(url)["users"] == [before]
     assert api.call("POST", f"{url}:import", {"users": [whole]}) == (200, {"updated": "1"})
 

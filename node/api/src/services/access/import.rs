@@ -162,19 +162,28 @@ fn check_omissions(
         .attributes
         .keys()
         .filter(|name| !new.attributes.contains_key(*name));
-    let (field, restriction) =
-        if new.rules.is_empty() && stored.rules.iter().any(|rule| denies(&rule)) {
-            ("rules", "a deny rule")
-        } else if new.roles.is_empty()
-            && (role_rules(&stored.roles).iter().any(denies)
-                || catalog.limits_of_roles(&space, &stored.roles) != UserLimits::default())
-        {
-            ("roles", "a role with a deny rule or a limit")
-        } else if omitted.any(is_denied_by) {
-            ("attributes", "an attribute that a deny rule uses")
-        } else {
-            return Ok(());
-        };
+    let is_restricting = |role: &Arc<str>| {
+        role_rules(std::slice::from_ref(role)).iter().any(denies)
+            || catalog.role_limits(&space, role) != UserLimits::default()
+    };
+    let (field, restriction) = if stored
+        .rules
+        .iter()
+        .filter(denies)
+        .any(|rule| !new.rules.contains(rule))
+    {
+        ("rules", "a deny rule")
+    } else if stored
+        .roles
+        .iter()
+        .any(|role| !new.roles.contains(role) && is_restricting(role))
+    {
+        ("roles", "a role with a deny rule or a limit")
+    } else if omitted.any(is_denied_by) {
+        ("attributes", "an attribute that a deny rule uses")
+    } else {
+        return Ok(());
+    };
     Err(Status::failed_precondition(format!(
         "{field}: the user {} has {restriction}, which the import omits; repeat it, or remove it with UpdateUser first",
         quoted(&new.login)

@@ -25,9 +25,12 @@ const PASSWORD_NAMES: [&str; 6] = [
 const HASH_NAMES: [&str; 3] = ["passwordhash", "hashedpassword", "hash"];
 const ENABLED_NAMES: [&str; 4] = ["enabled", "isenabled", "active", "isactive"];
 const DISABLED_NAMES: [&str; 2] = ["disabled", "isdisabled"];
-/// Parts of the names of columns that restrict a login. Ignoring one would grant more than the old broker did.
-const RESTRICTING: &str = "enable disable active status lock banned suspend delete revoke expir valid \
-                           role acl permission access rights topic readonly";
+/// Columns that only describe a login. Any other may restrict it, and ignoring that would grant more than the old broker did.
+const HARMLESS_NAMES: &str = "no № name displayname fullname firstname lastname devicename email description comment comments \
+                              note notes site location model serial serialnumber registryid created createdat updatedat \
+                              issuperuser название имя описание комментарий примечание";
+/// Words that mark a line below the header as another header or a footer, besides the column names.
+const LABELS: [&str; 6] = ["device", "secret", "token", "total", "итого", "всего"];
 
 pub(super) const FOREIGN_HASHES: &str = "only Mosquitto's hashes and Argon2id can be imported; to take over passwords from \
                                          the old broker at each first login, use `mainstay issuer set --mqtt`";
@@ -56,7 +59,7 @@ pub(super) struct Layout {
     pub(super) cells: usize,
     /// The first line after titles and header.
     pub(super) first_line: usize,
-    /// Whether the header has a space after the separator, which is then no part of a password.
+    /// Whether the first row has a space after the separator, which is then no part of a password.
     pub(super) is_padded: bool,
     /// The normalized column names; empty without a header.
     pub(super) header: Vec<String>,
@@ -88,12 +91,12 @@ impl Layout {
                     row.line,
                 )),
             };
-            let cells = row.cells.len();
-            Some((
-                row.line,
-                titles,
-                layout.map(|layout| Self { cells, ..layout }),
-            ))
+            let layout = layout.map(|layout| Self {
+                cells: row.cells.len(),
+                is_padded: row.cells[layout.password].text.starts_with(b" "),
+                ..layout
+            });
+            Some((row.line, titles, layout))
         });
         let Some((line, titles, layout)) = starts.min_by_key(|(line, ..)| *line) else {
             return Err((1, missing_header::<O>(text)));
@@ -134,7 +137,6 @@ impl Layout {
             password,
             content,
             width: header.len(),
-            is_padded: row.cells[password].text.starts_with(b" "),
             ..Self::of_two_columns(separator, name, row.line + 1)
         };
         for (index, column) in header.iter().enumerate() {
@@ -148,7 +150,7 @@ impl Layout {
             let is_disabled = DISABLED_NAMES.contains(&&**column);
             if layout.switch.is_none() && (is_disabled || ENABLED_NAMES.contains(&&**column)) {
                 layout.switch = Some((index, is_disabled));
-            } else if let Some(why) = refusal(column, &header[name]) {
+            } else if let Some(why) = refusal::<O>(index, column, &header[name]) {
                 return Some(Err(format!("{shown} {why}")));
             } else {
                 layout.ignored.push(shown);
@@ -183,8 +185,20 @@ pub(super) fn login_columns<O: Owner>(header: &[String]) -> Option<(usize, (usiz
     Some((name, password))
 }
 
+/// Whether a normalized cell is a word of headers and footers.
+pub(super) fn is_label<O: Owner>(cell: &str) -> bool {
+    let lists: [&[&str]; 4] = [O::COLUMN_NAMES, &PASSWORD_NAMES, &HASH_NAMES, &LABELS];
+    lists
+        .iter()
+        .any(|list| list.contains(&cell.trim_end_matches(':')))
+}
+
 /// Why a further column cannot be ignored.
-fn refusal(column: &str, name_column: &str) -> Option<String> {
+fn refusal<O: Owner>(index: usize, column: &str, name_column: &str) -> Option<String> {
+    // pandas writes row numbers into a first column without a name.
+    if column.starts_with('#') || index == 0 && column.is_empty() {
+        return None;
+    }
     let has = |parts: &str| parts.split(' ').any(|part| column.contains(part));
     if has("salt") {
         Some(format!(
@@ -197,11 +211,16 @@ fn refusal(column: &str, name_column: &str) -> Option<String> {
         )
     } else if column == name_column {
         Some("appears twice; remove one".to_owned())
-    } else if has(RESTRICTING) {
-        let why = "may restrict a login, and cannot be imported; remove it, together with the lines that it restricts";
-        Some(why.to_owned())
-    } else {
+    } else if name_column == "name" && O::COLUMN_NAMES.contains(&column) {
+        Some("may be the login, and so may `name`; rename the right one to `username`".to_owned())
+    } else if O::COLUMN_NAMES.contains(&column)
+        || HARMLESS_NAMES.split(' ').any(|known| known == column)
+    {
         None
+    } else {
+        let why = "may restrict a login, and cannot be imported; remove the lines that it restricts, then remove the column \
+                   or put # before its name";
+        Some(why.to_owned())
     }
 }
 
@@ -230,7 +249,7 @@ fn first_row<O: Owner>(
 /// Whether the first entry is `NAME:HASH`. This precedes the search for a separator, since an Argon2 hash contains commas.
 fn is_mosquitto_file(text: &[u8]) -> bool {
     let mut lines = text.split(|byte| *byte == b'\n');
-    let first = lines.find(|line| !is_blank(line) && !line.starts_with(b"#"));
+    let first = lines.find(|line| !is_blank(line) && !table::is_comment(line));
     let password = first.and_then(|line| line.split(|byte| *byte == b':').nth(1));
     password.is_some_and(|password| login::is_crypt_hash(password.trim_ascii()))
 }

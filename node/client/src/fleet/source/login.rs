@@ -16,7 +16,17 @@ const INVISIBLE: [char; 8] = [
 /// What people and programs put around a text, in any language.
 const QUOTES: &str = "\"'`´“”„‟«»‘’‚‹›";
 /// What exports write in place of a password that is unset.
-const NO_VALUE: [&str; 4] = ["null", "\\n", "none", "n/a"];
+const NO_VALUE: [&str; 9] = [
+    "null",
+    "\\n",
+    "none",
+    "n/a",
+    "nil",
+    "nan",
+    "undefined",
+    "redacted",
+    "hidden",
+];
 /// Accents that stand as characters of their own behind their letter.
 pub(super) const ACCENTS: std::ops::RangeInclusive<char> = '\u{300}'..='\u{36f}';
 
@@ -69,8 +79,9 @@ pub(super) fn password(text: &str, id: &str, is_meant: bool) -> Result<String, S
              password, else enter it again, and save the file as UTF-8"
         ));
     }
+    let bare = text.trim_matches(['(', ')', '<', '>', '[', ']']);
     let is_masked = text.chars().all(|c| "*•!-".contains(c));
-    if (is_masked || NO_VALUE.iter().any(|word| text.eq_ignore_ascii_case(word))) && !is_meant {
+    if (is_masked || NO_VALUE.iter().any(|word| bare.eq_ignore_ascii_case(word))) && !is_meant {
         return Err(format!(
             "the password is a placeholder for one that is unset, hidden or locked; {ELSE} it is the password, else \
              remove the line"
@@ -180,30 +191,60 @@ pub(super) fn resembles_hash(text: &str) -> bool {
     const SCHEMES: [&str; 7] = [
         "pbkdf2", "scram", "scrypt", "bcrypt", "argon2", "sha", "md5",
     ];
-    let text = text.to_ascii_lowercase();
-    // LDAP and Spring write `{SSHA}…`; Django and mosquitto-go-auth `pbkdf2_sha256$…` and `PBKDF2$…`.
-    let is_labelled = text
-        .strip_prefix('{')
-        .and_then(|rest| rest.split_once('}'))
-        .is_some_and(|(scheme, _)| {
-            scheme
+    // A `!` locks an account in /etc/shadow.
+    let text = text.trim_start_matches('!').to_ascii_lowercase();
+    // LDAP, Dovecot and Spring write `{SSHA}…` or `{PLAIN}…`, and Jasypt `ENC(…)`.
+    let label = text.strip_prefix('{').and_then(|rest| rest.split_once('}'));
+    let is_labelled = label.is_some_and(|(scheme, rest)| {
+        scheme.len() >= 3
+            && !rest.is_empty()
+            && scheme
                 .chars()
                 .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
-        });
+    });
+    let is_encrypted = text.starts_with("enc(") && text.ends_with(')');
+    // Django and mosquitto-go-auth write `pbkdf2_sha256$…` and `PBKDF2$…`.
     let is_named =
         SCHEMES.iter().any(|scheme| text.starts_with(scheme)) && text.matches('$').count() >= 2;
-    // The lengths are those of MD5, SHA-1 and SHA-2. MySQL and PostgreSQL add a prefix.
-    let digest = ["*", "md5", "0x", "\\x"]
+    is_labelled
+        || is_encrypted
+        || text.len() >= MIN_HASH_LENGTH && (is_named || is_crypt_hash(text.as_bytes()))
+        || text.split([':', '$']).any(is_digest)
+}
+
+/// Whether a text in lower case has the length and alphabet of an MD5, SHA-1 or SHA-2 digest.
+fn is_digest(text: &str) -> bool {
+    // MySQL and PostgreSQL add a prefix.
+    let hex = ["*", "md5", "0x", "\\x"]
         .iter()
         .find_map(|prefix| text.strip_prefix(prefix))
-        .unwrap_or(&text);
-    let is_hex = [32, 40, 56, 64, 96, 128].contains(&digest.len())
-        && digest.chars().all(|c| c.is_ascii_hexdigit());
-    let is_base64 = [24, 28, 44, 88].contains(&text.len())
-        && text.ends_with('=')
-        && text
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "+/=".contains(c));
-    text.len() >= MIN_HASH_LENGTH
-        && (is_crypt_hash(text.as_bytes()) || is_labelled || is_named || is_hex || is_base64)
+        .unwrap_or(text);
+    let is_hex = [32, 40, 56, 64, 96, 128].contains(&hex.len())
+        && hex.chars().all(|c| c.is_ascii_hexdigit());
+    // Without padding, only SHA-2 counts, and RabbitMQ's salted SHA-256: shorter passwords are too common.
+    let lengths: &[usize] = if text.ends_with('=') {
+        &[24, 28, 44, 88, 92]
+    } else {
+        &[43, 48, 86]
+    };
+    is_hex
+        || lengths.contains(&text.len())
+            && text
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "+/=".contains(c))
+}
+
+/// Whether a cell begins with a date such as `2027-01-09` or `9.1.2027`.
+pub(super) fn is_date(cell: &[u8]) -> bool {
+    let date = cell
+        .trim_ascii()
+        .split(|byte| b" T".contains(byte))
+        .next()
+        .unwrap_or_default();
+    let parts = date.split(|byte| b"-./".contains(byte));
+    let digits = parts.map(|part| part.iter().all(u8::is_ascii_digit).then_some(part.len()));
+    matches!(
+        digits.collect::<Option<Vec<_>>>().as_deref(),
+        Some([4, 1..=2, 1..=2] | [1..=2, 1..=2, 4])
+    )
 }

@@ -106,8 +106,9 @@ impl Owner for UserName {
         }
     }
 
-    /// An ID in the second column may be the password of a user.
+    /// An ID in the second column may be the password of a user, and 20 letters may be the name of a column.
     fn id_column(first: &Row) -> Option<usize> {
-        login::is_id(&first.cells[0].text).then_some(0)
+        let text = &first.cells[0].text;
+        (login::is_id(text) && text.iter().any(u8::is_ascii_digit)).then_some(0)
     }
 }

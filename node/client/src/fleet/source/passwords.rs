@@ -179,7 +179,7 @@ impl<O: Owner> PasswordList<O> {
         }
         if layout.is_padded {
             told.notes.push(format!(
-                "{name}: as in the header, the space after a separator is not part of the password"
+                "{name}: the space after a separator is not part of the password"
             ));
         }
         if let Some(first) = spaced.first() {
@@ -387,12 +387,23 @@ impl RowReader<'_> {
             );
             return Err((password.column, why));
         }
+        // An ID or a hash in the line proves that it is a login.
+        let is_unproven = O::IS_USER
+            && layout.content != Content::Hashes
+            && !is_meant(&row.cells[layout.name], password);
+        let is_label = |index: usize| {
+            names
+                .get(index)
+                .is_some_and(|cell| layout::is_label::<O>(cell))
+        };
         let why = if row.is_comment() && !row.cells[0].is_quoted {
             "the line may be a comment; remove it, or put its first cell into double quotes"
-        } else if layout::login_columns::<O>(names).is_some()
-            && !is_meant(&row.cells[layout.name], password)
+        } else if is_unproven
+            && (is_label(layout.name)
+                || is_label(layout.password)
+                || login::is_date(&password.text))
         {
-            "the line may be another header; remove it, or put its password alone into double quotes"
+            "the line may be another header or a footer; remove it, or put its password alone into double quotes"
         } else {
             return Ok(());
         };
@@ -449,8 +460,14 @@ impl RowReader<'_> {
     fn password(&self, id: &Cell, cell: &Cell) -> Result<String, String> {
         let mut text = self.letters.read(&cell.text)?;
         let is_meant = is_meant(id, cell);
-        if self.layout.is_padded && !cell.is_quoted && text.starts_with(' ') {
-            text.remove(0);
+        if self.layout.is_padded && !cell.is_quoted {
+            if text.starts_with(' ') {
+                text.remove(0);
+            } else if self.layout.header.is_empty() {
+                // Without a header, the space in the first line may belong to its password.
+                let why = "the first password follows a space, and this one does not; write all lines alike";
+                return Err(why.to_owned());
+            }
         }
         if is_blank(text.as_bytes()) {
             return Ok(String::new());

@@ -56,6 +56,7 @@ fn tables_of_other_forms_are_read() {
     for text in [
         format!("{ID},Some-Passw0rd-77"),
         format!("{ID};Some-Passw0rd-77\n;\n"),
+        format!("{ID}, Some-Passw0rd-77"),
         format!("{ID}|Some-Passw0rd-77"),
         format!("{ID}:Some-Passw0rd-77"),
         format!("id;password\r{ID};Some-Passw0rd-77\r"),

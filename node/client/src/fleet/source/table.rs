@@ -46,7 +46,7 @@ impl Row {
     }
 
     pub(super) fn is_comment(&self) -> bool {
-        self.cells[0].text.starts_with(b"#")
+        is_comment(&self.cells[0].text)
     }
 }
 
@@ -139,6 +139,10 @@ impl Iterator for Table<'_> {
             }
         }
     }
+}
+
+pub(super) fn is_comment(text: &[u8]) -> bool {
+    matches!(text.trim_ascii_start(), [b'#', ..] | [b'/', b'/', ..])
 }
 
 /// Whether nothing can be seen of a cell.
