@@ -165,10 +165,12 @@ def test_postgres_with_a_private_ca_gets_the_backlog_once_that_is_given(cluster,
         assert [[row.payload for row in postgres.received(table)] for table in ("remote", "loopback")] == [[b"1"]] * 2
 
 
-def test_kafka_sends_a_plain_password_without_tls_only_if_that_is_allowed(cluster):
+@pytest.mark.parametrize("host", [HOST, "localhost"])
+def test_kafka_sends_a_plain_password_without_tls_only_if_that_is_allowed(cluster, host):
+    """Loopback is no exception, since a bootstrap server can advertise any address."""
     with impostor(KafkaImpostor) as server, Broker(cluster) as broker:
         login = ["--sasl-mechanism", "plain", "--username", "mainstay", "--password", PASSWORD]
-        integration = broker.integration("--kafka", f"{HOST}:{server.port}", "--kafka-topic", "t", *login)
+        integration = broker.integration("--kafka", f"{host}:{server.port}", "--kafka-topic", "t", *login)
         broker.publish("t", ["1"])
         status = integration.wait_error()
         assert not is_told(server)

@@ -367,7 +367,7 @@ def test_a_table_name_is_taken_literally(postgres, broker, name):
 
 @pytest.mark.parametrize(
     "name, query, expected",
-    [("a.b.c", "", "expected TABLE or SCHEMA.TABLE"), ('"t"', "", "double quote"), ("t", "?sslrootcert=ca.crt", "sslrootcert")],
+    [("a.b.c", "", "expected TABLE or SCHEMA.TABLE"), ('"t"', "", "double quote"), ("t", "?sslrootcert=ca.crt", "only sslmode")],
 )
 def test_invalid_settings_are_refused_at_creation(postgres, broker, name, query, expected):
     code, _, err = broker.cluster.run(

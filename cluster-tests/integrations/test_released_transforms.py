@@ -177,6 +177,21 @@ def test_generated_stored_programs_send_the_same_or_make_dead_letters():
         assert len(outcomes) / 4 < compared < sum(theirs is not None for theirs in outcomes.values())
 
 
+def test_a_stored_program_adds_no_user_property_and_a_stored_url_blocks_no_update():
+    with Cluster(1, program=released_binary(INFERRING)) as cluster, contextlib.closing(Webhook()) as hook:
+        hook.start()
+        broker, text = Broker(cluster), "strict | .user_properties.pin = .payload.pin | .payload |= {temp}"
+        integration = create(broker, text, REPUBLISH)
+        ambiguous = create(broker, "", {"webhook": {"url": hook.url.replace("://", "://ann:password@") + "/a@b"}}, "unused")
+        restart_with(cluster, binary())
+        call(ambiguous, "PATCH", description="changed")
+        broker.publish("t", [PIN])
+        assert integration.wait_drained().dead_letters == 1
+        call(integration, "PATCH", transform=text + " # Checked")
+        call(integration, "POST", "/deadLetters:replay")
+        assert integration.wait_drained().delivered == 1
+
+
 def test_applying_an_unchanged_file_leaves_a_stored_program_as_it_is():
     with Cluster(1, program=released_binary(INFERRING)) as cluster:
         table = "[[broker.integration]]\nname = 'copy'\nmqtt_topics = ['#']\ntarget.republish = {}\n"

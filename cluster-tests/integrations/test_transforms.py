@@ -127,7 +127,6 @@ def test_an_unchanged_payload_keeps_its_bytes(broker: Broker, hook: Webhook, pro
     ('if .payload | type == "object" then del(.payload.pin) else .payload = null end', b"4711\xff", [b"null"]),
     ('.payload |= if type == "object" then .temp end', b"\xff", [b"\xff"]),
     ('select(.payload | type == "object") | del(.. | .pin?)', b"4711\xff", []),
-    ('del(.. | .pin?) | select(.payload | type == "object")', b"4711\xff", []),
     (".payload |= tonumber", b"-05.3", [b"-5.3"]),
     (".payload |= .[0]", b"4711\xff", [b"52"]),
     (".payload |= {temp}", b'{"temp":007}', [b'{"temp":7}']),
@@ -225,6 +224,51 @@ def test_reading_a_field_that_messages_lack_is_an_error(broker):
         "if .retain then .skip = true end | select(.skip | not) | {payload: 31}",
     ]:
         assert tried(broker, program, payload)[0] == [b"31"], program
+
+
+@pytest.mark.parametrize("program", [
+    '.pin = "***"', ".pin |= empty", '.pin += "x"', ". + {pin: null}", '.pin = "***" | .payload.unit = "C"', '.username = "***"',
+])
+def test_an_edit_that_misses_the_payload_is_an_error(broker, program):
+    error, _ = tried(broker, program, b'{"temp":31,"pin":"4711","username":"ann"}')
+    assert ".payload" in error and "4711" not in error
+
+
+def test_a_field_beside_the_payload_may_hold_an_intermediate_value(broker):
+    for program, sent in (".temp = .payload.temp | select(.temp > 30)", b"31"), (".temp = 5 | .payload.temp += .temp", b"36"):
+        assert tried(broker, program, b'{"temp":31}')[0] == [b'{"temp":%s}' % sent]
+
+
+@pytest.mark.parametrize("program", [
+    "del(.payload.pin)? // .", "try del(.payload.pin) catch empty", '(.payload.pin = "***")? // .',
+    'delpaths([["payload", "pin"]])? // .', 'setpath(["payload", "pin"]; 0)? // .',
+])
+def test_a_program_cannot_catch_the_edit_of_a_binary_payload(broker, program):
+    assert "neither JSON nor text" in tried(broker, program, b"\xa1cpind4711")[0]
+
+
+PAIRS = [("token", "s3cret"), ("site", "north"), ("site", "south")]
+
+
+@pytest.mark.parametrize(("program", "user"), [
+    (".", PAIRS), ("{payload, user_properties}", PAIRS), ("del(.user_properties) | .payload |= {temp}", None), ("{payload}", None),
+    ("del(.user_properties.token)", [("site", "south")]), ('.user_properties = {unit: "C"}', [("unit", "C")]),
+])
+def test_a_result_is_sent_with_the_user_properties_that_it_has(cluster, broker, program, user):
+    create(broker, program + ' | .topic = "out"', REPUBLISH, "in")
+    client = Client5(cluster.nodes[0]["mqtt"], broker.login)
+    client.connect("five")
+    client.subscribe("out")
+    client.publish("in", b'{"temp":31}', user=PAIRS, response_topic="reply", message_expiry=3600)
+    properties = client.message().properties
+    assert 0 < properties.pop("message_expiry") <= 3600
+    assert properties == ({"user": user, "response_topic": "reply"} if user else {})
+    client.disconnect()
+
+
+def test_invalid_user_properties_are_an_error(broker):
+    for value, problem in ("[]", "an object"), ("{a: 1}", "a string"), (r'{a: "\u0000"}', "user_prop"), ('{a: ("x" * 65535)}', "exceed"):
+        assert problem in tried(broker, f".user_properties = {value}", b"1")[0], value
 
 
 def test_a_constant_regular_expression_that_does_not_compile_is_a_warning(cluster, broker):
@@ -477,7 +521,7 @@ def test_results_reach_subscribers_and_integrations_but_no_republisher(broker: B
 
 
 def test_a_result_is_retained_on_request_and_keeps_its_properties(cluster: Cluster, broker: Broker) -> None:
-    integration = create(broker, '{topic: "state", retain: true, payload: .payload.on}', REPUBLISH, "in")
+    integration = create(broker, '{topic: "state", retain: true, payload: .payload.on, user_properties}', REPUBLISH, "in")
     client = Client5(cluster.nodes[0]["mqtt"], broker.login)
     client.connect("five")
     client.publish("in", b'{"on":"yes"}', content_type="application/json", user=[("a", "1")])

@@ -2,6 +2,7 @@
 
 import json
 import os
+import socket
 import subprocess
 
 import pytest
@@ -35,6 +36,14 @@ MISTAKES = [
     f'KEY "{SECRET}"',
     f'KEY = ["{SECRET}"]',
 ]
+
+
+@pytest.fixture
+def port():
+    """Reserved, so that a URL that is accepted leads to no other server."""
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield str(reserved.getsockname()[1])
 
 
 def run(directory, *words):
@@ -90,6 +99,40 @@ def test_a_url_in_place_of_a_json_object(cluster, broker):
     body = {"spec": {"http": f"https://u:{SECRET}@auth.example.org"}}
     status, error = cluster.apis[0].call("POST", f"/mainstay/v1/spaces/{broker.id}/issuers/backend", body)
     assert_refused((status - 200, error["message"]), "spec.http: expected an object")
+
+
+@pytest.mark.parametrize(
+    ("target", "cause"),
+    [
+        (f"--table t --postgres postgres://iot:Xy@localhost:PORT/{SECRET}@host/iot", "%2F"),
+        (f"--table t --postgres postgres://iot:Xy@localhost:PORT?{SECRET}=1@host/iot", "%3F"),
+        (f"--table t --postgres postgres://iot:Xy@localhost:PORT?{SECRET}=1", "only sslmode"),
+        (f"--webhook https://localhost:PORT/{SECRET}@host/hook", "%2F"),
+    ],
+)
+def test_a_password_that_is_not_escaped_in_the_url_of_a_target(cluster, broker, port, target, cause):
+    target = target.replace("PORT", port)
+    code, out, err = cluster.run("integration", "add", "unescaped", "--broker", broker.id, "--topic", "unused", *target.split())
+    assert_refused((code, out + err), cause)
+
+
+def test_an_ambiguous_url_of_an_issuer_or_in_a_file(cluster, broker, port, tmp_path):
+    url = f"https://localhost:{port}/{SECRET}@host/x"
+    for spec in {"http": {"url": url}}, {"jwt": {"jwksUrl": url, "issuer": "i", "audience": "a"}}:
+        status, error = cluster.apis[0].call("POST", f"/mainstay/v1/spaces/{broker.id}/issuers/backend", {"spec": spec})
+        assert_refused((status - 200, error.get("message", "")), "%2F")
+    table = f'[[broker.integration]]\nname = "hook"\nmqtt_topics = ["t"]\ntarget.webhook.url = "{url}"\n'
+    (tmp_path / "plant.toml").write_text(f'folder = "{cluster.folder_id}"\n[[broker]]\nname = "ambiguous"\n{table}')
+    code, out, err = cluster.run("apply", tmp_path / "plant.toml", "--dry-run")
+    assert_refused((code, out + err), "%2F")
+
+
+@pytest.mark.parametrize("url", ["https://127.0.0.1:PORT/a@b?c@d", "https://localhost:PORT/@me"])
+def test_an_ordinary_url_may_have_an_at_sign(cluster, broker, port, url):
+    url = url.replace("PORT", port)
+    code, _, err = cluster.run("integration", "add", "ordinary", "--broker", broker.id, "--topic", "unused", "--webhook", url)
+    assert code == 0, err
+    assert cluster.run("integration", "delete", "ordinary", "--broker", broker.id)[0] == 0
 
 
 def test_a_password_in_place_of_an_object_in_an_export(cluster, tmp_path):

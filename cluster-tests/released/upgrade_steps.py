@@ -39,3 +39,27 @@ def name_payloads(cluster: Subject, fourth: Json) -> None:
             corrected = call(cluster, "GET", path)["transform"].replace("then {$topic}\n", "then {$topic, payload}\n")
             corrected = corrected.replace("del(.payload) | .topic = $topic", "empty")
             call(cluster, "PATCH", path, {"updateMask": "transform", "transform": corrected})
+
+
+def allow_plaintext_for_kafka(cluster: Subject, third: Json, folder: str) -> None:
+    """0.7.0: Kafka's PLAIN implies TLS. Allowing a listener without it needs the password again, or its reference."""
+    for target in third["targets"]:
+        kind, _, password = target["login"]
+        if kind != "kafka":
+            continue
+        path, kafka = f"/integrations/{target['id']}", {"allowPlaintext": True, "password": password}
+        if target["name"].startswith("archive-"):
+            database = "/ru-central1/b1g/etn" + target["name"].removeprefix("archive-")
+            call(cluster, "POST", "/streamConnections:set", {"folderId": folder, "database": database, "kafka": kafka})
+        else:
+            shown = call(cluster, "GET", path)["target"]["kafka"]["password"]
+            call(cluster, "PATCH", path, {"target": {"kafka": kafka if shown == "***" else kafka | {"password": shown}}})
+
+
+def name_user_properties(cluster: Subject, fourth: Json) -> None:
+    """0.7.0: a result has user properties only if it names them."""
+    for one in fourth["republished"]:
+        if one["name"].startswith("alerts-"):
+            path = f"/integrations/{one['id']}"
+            corrected = call(cluster, "GET", path)["transform"].replace("{topic:", "{user_properties, topic:")
+            call(cluster, "PATCH", path, {"updateMask": "transform", "transform": corrected})

@@ -225,9 +225,10 @@ fn paths_of<'a>(
         path.reverse();
         Ok(path)
     });
-    let paths = paths.collect::<ValX<'a, _, Value>>()?;
+    let paths = paths.collect::<ValX<'a, _, Value>>();
+    // Also after an error, which the program can catch.
     Observations::update(|run| run.has_skipped_bytes |= run.has_indexed_bytes);
-    Ok(paths)
+    paths
 }
 
 /// The update of a `foreach`. jq continues only from its last result, or from null, but the library from each.

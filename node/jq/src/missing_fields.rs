@@ -105,9 +105,17 @@ fn check_operation<'s>(
             add_checks(right)
         }
         BinaryOp::Comma | BinaryOp::Alt => [add_checks(left), add_checks(right)] == [true; 2],
-        BinaryOp::Update => is_in_known_field(left),
-        BinaryOp::Assign | BinaryOp::UpdateMath(_) | BinaryOp::UpdateAlt => {
+        BinaryOp::Assign => {
             add_checks(right);
+            is_in_known_field(left)
+        }
+        // These read the field before they set it.
+        BinaryOp::Update => {
+            add_checks(left);
+            is_in_known_field(left)
+        }
+        BinaryOp::UpdateMath(_) | BinaryOp::UpdateAlt => {
+            check_all([&mut *left, right]);
             is_in_known_field(left)
         }
         BinaryOp::Or | BinaryOp::And | BinaryOp::Math(_) | BinaryOp::Cmp(_) => {

@@ -8,7 +8,7 @@ use std::cell::RefCell;
 pub struct Observations {
     /// The first field that the run read from a message that lacks it.
     pub missing_field: Option<String>,
-    /// An assignment or a deletion looked for a field in bytes, and went on without it.
+    /// An assignment or a deletion looked for a field in bytes.
     pub has_skipped_bytes: bool,
     /// The paths that are being collected looked for a field in bytes.
     pub(crate) has_indexed_bytes: bool,

@@ -93,6 +93,7 @@ pub(crate) fn set_path(value: &mut Val, path: &[Val], new: Val) -> Result<(), St
         *value = new;
         return Ok(());
     };
+    observe_edit(value);
     if let Val::Null = value {
         *value = match key {
             Val::TStr(_) => Val::obj(Map::default()),
@@ -154,6 +155,7 @@ pub(crate) fn delete_paths(value: &mut Val, paths: &mut [&[Val]]) -> Result<(), 
     }
     let mut keys = Vec::new();
     for group in paths.chunk_by(|x, y| x[0] == y[0]) {
+        observe_edit(value);
         let key = &group[0][..1];
         if group[0].len() == 1 {
             keys.extend(key);
@@ -198,6 +200,13 @@ fn delete_keys(value: &mut Val, keys: &[&Val]) -> Result<(), String> {
         _ => {}
     }
     Ok(())
+}
+
+/// No part of bytes can be set or deleted, and the program can catch the error.
+fn observe_edit(value: &Val) {
+    if matches!(value, Val::BStr(_)) {
+        Observations::update(|run| run.has_skipped_bytes = true);
+    }
 }
 
 /// The order of `sort`. In jq, NaN is less than itself, but sorting needs a total order.

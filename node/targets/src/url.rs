@@ -124,6 +124,33 @@ impl<'a> UrlParts<'a> {
     }
 }
 
+/// Refuses a URL whose host may be the start of a password with `/` or `?`, since the rest of that would be shown as its path.
+/// Stored URLs are not checked, and malformed ones are left to [`TargetUrl::parse`].
+///
+/// # Errors
+/// An `@` follows the host, and the URL has a password, or a host and port that look like `USER:DIGITS`.
+pub fn check_new_url(text: &str) -> Result<(), String> {
+    let (Some(parts), Ok(url)) = (UrlParts::split(text), TargetUrl::parse(text)) else {
+        return Ok(());
+    };
+    let has_at = |path: &str| path.contains('@') || parts.query.contains('@');
+    let is_ambiguous = match parts.password {
+        // A segment such as `/@me` is common in paths.
+        "" => {
+            url.port.is_some()
+                && !url.host.contains(['.', ':'])
+                && has_at(&parts.path.replace("/@", ""))
+        }
+        _ => has_at(parts.path),
+    };
+    match is_ambiguous {
+        true => Err(format!(
+            "an @ after the host makes the URL ambiguous; {ESCAPES}; in a path or query, write @ as %40"
+        )),
+        false => Ok(()),
+    }
+}
+
 fn host_and_port(text: &str) -> Result<(&str, Option<u16>), String> {
     let (host, rest) = match text.strip_prefix('[') {
         Some(rest) => rest

@@ -11,7 +11,7 @@ use krafka::{
     Record,
     auth::{AuthConfig, TlsConfig},
 };
-use mainstay_outbound::{AddressPolicy, is_loopback, tls::system_bundle};
+use mainstay_outbound::{AddressPolicy, tls::system_bundle};
 use mainstay_proto::mainstay::v1::{
     KafkaTarget, TargetTls,
     kafka_target::{Format, SaslMechanism},
@@ -213,11 +213,10 @@ fn host(server: &str) -> Option<&str> {
 }
 
 /// PLAIN sends the password itself. SCRAM sends only a proof, and verifies that the server knows the password too.
+///
+/// Loopback is no exception, since a bootstrap server can advertise brokers at any address.
 fn would_expose_password(target: &KafkaTarget) -> bool {
-    let mut hosts = target.bootstrap_servers.iter().map(|server| host(server));
-    target.sasl_mechanism() == SaslMechanism::Plain
-        && !target.allow_plaintext
-        && !hosts.all(|host| host.is_some_and(is_loopback))
+    target.sasl_mechanism() == SaslMechanism::Plain && !target.allow_plaintext
 }
 
 fn check_login(target: &KafkaTarget) -> Result<(), InvalidTarget> {

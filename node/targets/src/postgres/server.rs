@@ -101,7 +101,7 @@ fn login(url: &TargetUrl) -> Result<Config, String> {
     Ok(login)
 }
 
-/// An error never quotes a value, which may be a password.
+/// An error quotes neither a name nor a value, since either may be part of a password.
 fn ssl_mode(query: &str) -> Result<Option<SslMode>, String> {
     let mut mode = None;
     for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
@@ -114,11 +114,7 @@ fn ssl_mode(query: &str) -> Result<Option<SslMode>, String> {
             Some(("sslmode", _)) => {
                 return Err("sslmode is not supported with this value; expected disable, prefer, require, verify-ca or verify-full".into());
             }
-            Some((name, _)) => {
-                return Err(format!(
-                    "the parameter {name:?} is not supported; expected only sslmode"
-                ));
-            }
+            Some(_) => return Err("a parameter is not supported; expected only sslmode".into()),
             None => return Err("a parameter has no value; expected sslmode=MODE".into()),
         });
     }

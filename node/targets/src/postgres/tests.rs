@@ -110,11 +110,11 @@ fn an_invalid_url_is_explained_without_its_secrets() {
         ("postgres://u:hunter2@db/a%00", "NUL"),
         (
             "postgres://u@db/d?password=hunter2",
-            "\"password\" is not supported",
+            "expected only sslmode",
         ),
         (
-            "postgres://u@db/d?sslmode=require&host=/tmp",
-            "\"host\" is not supported",
+            "postgres://u@db/d?sslmode=require&hunter2=1",
+            "expected only sslmode",
         ),
         (
             "postgres://u@db/d?sslmode=hunter2",

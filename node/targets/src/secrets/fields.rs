@@ -4,7 +4,10 @@ use mainstay_files::secret;
 pub use mainstay_proto::MASK;
 use mainstay_proto::mainstay::v1::{Target, TargetTls, target::Kind};
 
-use crate::url::{TargetUrl, UrlParts};
+use crate::{
+    sink::InvalidTarget,
+    url::{TargetUrl, UrlParts, check_new_url},
+};
 
 /// What is secret in a field.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,6 +52,25 @@ pub fn masked(target: &Target) -> Option<&'static str> {
     paths(target, |_, value| value.contains(MASK))
         .first()
         .copied()
+}
+
+/// Applies [`check_new_url`] to the URL of a target, unless `stored` has the same.
+///
+/// # Errors
+/// The URL is ambiguous.
+pub fn check_changed_url(target: &Target, stored: Option<&Target>) -> Result<(), InvalidTarget> {
+    let url_of = |target: &Target| {
+        let mut target = target.clone();
+        let mut fields = fields(&mut target).into_iter();
+        let url = fields.find(|(_, secrecy, _)| *secrecy != Secrecy::Whole);
+        url.map(|(path, _, url)| (path, url.clone()))
+    };
+    match url_of(target).filter(|url| stored.and_then(url_of).as_ref() != Some(url)) {
+        Some((path, url)) => {
+            check_new_url(&url).map_err(|problem| InvalidTarget::new(path, problem))
+        }
+        None => Ok(()),
+    }
 }
 
 /// The fields that are set and may contain a secret, with their paths.

@@ -10,6 +10,8 @@ mod input;
 
 mod payload;
 
+mod properties;
+
 mod results;
 mod worker;
 

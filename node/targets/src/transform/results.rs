@@ -5,14 +5,15 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use mainstay_core::{
     limits::TOPIC_BYTES,
-    protocol::{body::BodyRef, codec::PropertyId, topic::TopicName},
+    protocol::{body::BodyRef, topic::TopicName},
     state::integrations::IntegrationRecord,
 };
-use mainstay_jq::{Map, Observations, Program, Val};
+use mainstay_jq::{Map, Observations, Val, parse_json_bytes};
 
 use super::{
     input::{Input, InputObject},
     payload::{changed_payload, field, is_named, kind},
+    properties::properties_of,
     protocol::JobMessage,
     stored::Compiled,
 };
@@ -20,10 +21,8 @@ use super::{
 const MAX_RESULTS: u32 = 10_000;
 /// Of the results of one message, beside twice its own size.
 const MAX_BYTES: usize = 4 << 20;
-/// They describe the original payload.
-const OF_PAYLOAD: u64 = PropertyId::PayloadFormat.bit() | PropertyId::ContentType.bit();
 /// The fields of a result that are read.
-const READ: [&str; 3] = ["topic", "retain", "payload"];
+const READ: [&str; 4] = ["topic", "retain", "user_properties", "payload"];
 pub(super) const MAX_WARNINGS: usize = 10;
 
 /// What a trial reports about results that are valid, but hardly meant.
@@ -34,19 +33,17 @@ pub(super) type Warnings = BTreeSet<String>;
 /// # Errors
 /// The program failed or yielded something invalid.
 pub(super) fn transform(
-    Compiled {
-        program,
-        expects_null,
-    }: &Compiled,
+    compiled: &Compiled,
     message: JobMessage<'_>,
     object: &mut InputObject,
     out: &mut Vec<u8>,
     mut warnings: Option<&mut Warnings>,
 ) -> Result<u32, String> {
+    let program = &compiled.program;
     let record = Bytes::copy_from_slice(message.record);
     let input = Input::new(&record, program);
-    if input.is_binary && *expects_null {
-        return Err("the payload is neither JSON nor text, which the release that stored this program showed it as null; \
+    if input.is_binary && compiled.expects_null {
+        return Err("the payload is neither JSON nor text, and the release that stored this program showed such a payload as null; \
             make sure that the program handles bytes, and put `strict |` in front of it".to_owned());
     }
     let fields = input.to_fields(message, object);
@@ -61,7 +58,7 @@ pub(super) fn transform(
                 "a result is {kind}; expected an object such as {{payload: VALUE}}"
             ));
         };
-        encode(program, &input, result, out)?;
+        encode(compiled, &input, &fields, result, out)?;
         if let Some(warnings) = &mut warnings {
             warn_of_ignored_fields(&fields, result, warnings);
         }
@@ -77,7 +74,7 @@ pub(super) fn transform(
         return Err(missing_field(&name));
     }
     outcome?;
-    if input.is_binary && observed.has_skipped_bytes && count > 0 {
+    if input.is_binary && observed.has_skipped_bytes {
         return Err(
             "it edits or deletes a field of a payload that is neither JSON nor text; \
             to filter such a payload, begin with `select(.payload | type == \"object\") |`"
@@ -92,13 +89,22 @@ pub(super) fn transform(
     Ok(count)
 }
 
+/// `fields`: what the program got.
 fn encode(
-    program: &Program,
+    compiled: &Compiled,
     input: &Input<'_>,
+    fields: &Map,
     result: &Map,
     out: &mut Vec<u8>,
 ) -> Result<(), String> {
-    let changed = changed_payload(program, input, result)?;
+    let changed = changed_payload(&compiled.program, input, result)?;
+    check_ignored_fields(input, fields, result, changed.is_some())?;
+    let properties = properties_of(
+        input,
+        (fields, result),
+        changed.is_some(),
+        compiled.may_add_properties,
+    )?;
     let original = &input.record;
     let topic = field(result, "topic")
         .map_or(Ok(original.topic), |topic| topic_of(topic, original.topic))?;
@@ -109,19 +115,17 @@ fn encode(
             return Err(format!("retain is {}; expected true or false", kind(other)));
         }
     };
-    let mut scratch = Vec::new();
     let mut record = IntegrationRecord {
         topic,
         is_retained,
         ..*original
     };
     // An event stays one only if the program leaves it as it is.
-    if changed.is_some() || topic != original.topic {
-        let removed = if changed.is_some() { OF_PAYLOAD } else { 0 };
+    if changed.is_some() || topic != original.topic || *properties != *input.properties.as_bytes() {
         record.event = None;
         record.body = BodyRef {
             payload: changed.as_ref().unwrap_or(&input.bytes),
-            properties: input.properties.without(removed, &mut scratch),
+            properties: &properties,
             expiry: original.body.expiry,
         };
     }
@@ -129,14 +133,55 @@ fn encode(
     Ok(())
 }
 
-/// `fields`: what the program got.
+/// The fields that a result sets, and that are not read. `fields`: what the program got.
+fn ignored_fields<'a>(
+    fields: &'a Map,
+    result: &'a Map,
+) -> impl Iterator<Item = (&'a Val, &'a Val)> {
+    result.iter().filter(|(name, value)| {
+        !READ.iter().any(|read| is_named(name, read)) && fields.get(*name) != Some(*value)
+    })
+}
+
+/// Refuses a result such as that of `.pin = "***"`, which would send the value that its author meant to replace.
+fn check_ignored_fields(
+    input: &Input<'_>,
+    fields: &Map,
+    result: &Map,
+    is_payload_changed: bool,
+) -> Result<(), String> {
+    let mut ignored = ignored_fields(fields, result).peekable();
+    if ignored.peek().is_none() {
+        return Ok(());
+    }
+    // The payload is still bytes if the program does not read it.
+    let original = match &input.payload {
+        Val::BStr(_) => parse_json_bytes(&input.bytes),
+        parsed => Some(parsed.clone()),
+    };
+    let Some(Val::Obj(original)) = &original else {
+        return Ok(());
+    };
+    let sent = match field(result, "payload") {
+        _ if !is_payload_changed => original,
+        Some(Val::Obj(sent)) => sent,
+        _ => return Ok(()),
+    };
+    let is_misplaced = |(name, value): &(&Val, &Val)| {
+        let old = original.get(*name);
+        old.is_some_and(|old| old != *value) && sent.get(*name) == old
+    };
+    match ignored.find(is_misplaced) {
+        None => Ok(()),
+        Some((name, _)) => Err(format!(
+            "a result sets {name} beside its payload, which still has the original {name}; set it under .payload"
+        )),
+    }
+}
+
 fn warn_of_ignored_fields(fields: &Map, result: &Map, warnings: &mut Warnings) {
-    let ignored = result.iter().filter(|(name, value)| {
-        let is_as_given = fields.get(*name).is_some_and(|given| given == *value);
-        !is_as_given && !READ.iter().any(|read| is_named(name, read))
-    });
-    let ignored = ignored.map(|(name, _)| {
-        format!("the field {name} of a result is ignored; only topic, retain and payload are read")
+    let ignored = ignored_fields(fields, result).map(|(name, _)| {
+        format!("the field {name} of a result is ignored; only topic, retain, user_properties and payload are read")
     });
     let room = MAX_WARNINGS.saturating_sub(warnings.len());
     warnings.extend(ignored.take(room));

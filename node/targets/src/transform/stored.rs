@@ -4,8 +4,8 @@ use mainstay_core::state::integrations::EncodedTarget;
 use mainstay_jq::{Environment, Program};
 use prost::Message;
 
-/// Precedes a stored program that does not begin with `strict |`, and is never shown. With it, a node of 0.6.0 infers no
-/// payload, and a program without either is known to have been written for a release that did.
+/// Precedes a stored program, and is never shown. With it, a node of 0.6.0 infers no payload, and a program without it is known
+/// to have been written for 0.6.0 or earlier.
 const PREFIX: &str = "strict | def strict: .; ";
 
 /// Follows the other fields of a stored target, with a number that is reserved there.
@@ -20,12 +20,14 @@ pub(super) struct Compiled {
     /// The program was written for a release that showed it a binary payload as null. With the bytes, it could send what it
     /// withheld, or filter what it sent.
     pub(super) expects_null: bool,
+    /// `false` if it was written for a release that ignored the user properties of a result.
+    pub(super) may_add_properties: bool,
 }
 
 impl StoredProgram {
     #[must_use]
     pub fn new(text: &str) -> Self {
-        let source = match text.is_empty() || text.trim_start().starts_with("strict |") {
+        let source = match text.is_empty() {
             true => text.to_owned(),
             false => format!("{PREFIX}{text}"),
         };
@@ -56,6 +58,7 @@ pub(super) fn compile(source: &str) -> Result<Compiled, String> {
     let program = Program::compile(text.unwrap_or(source), Environment::Isolated)?;
     Ok(Compiled {
         expects_null: text.is_none() && !program.is_strict() && program.examines_payload(),
+        may_add_properties: text.is_some(),
         program,
     })
 }

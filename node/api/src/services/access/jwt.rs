@@ -8,7 +8,7 @@ use mainstay_outbound::AddressPolicy;
 use mainstay_proto::mainstay::v1::{self as proto, jwt_key::Material};
 use mainstay_targets::{
     Download, InvalidDownload,
-    secrets::{MASK, redact_url},
+    secrets::{MASK, check_new_url, redact_url},
 };
 use tonic::Status;
 
@@ -240,6 +240,9 @@ fn jwks_source(
     } else {
         // An admin who only repeats a tenant's URL has not chosen it.
         let kept = stored.filter(|stored| *stored.url == *url);
+        if kept.is_none() {
+            check_new_url(url).map_err(|problem| invalid("jwks_url", problem))?;
+        }
         JwksSource {
             url: url.into(),
             ca,

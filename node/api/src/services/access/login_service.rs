@@ -81,6 +81,11 @@ pub(super) fn trust(
         );
         return Err(invalid(field.replacen("webhook.", "http.", 1), why));
     }
+    secrets::check_changed_url(
+        &target,
+        earlier.as_ref().map(ServiceSettings::target).as_ref(),
+    )
+    .map_err(|error| Status::invalid_argument(Checker::describe(&error)))?;
     let sample = secrets::with_placeholders(&target)
         .map_err(|error| Status::invalid_argument(Checker::describe(&error)))?;
     check_references(&settings, is_admin)?;

@@ -55,6 +55,7 @@ pub(super) async fn create(
         settings::check_level(state)?;
         check_kafka(caller, asked.target.as_ref())?;
         let rules = rules(context, caller.identity.check_admin().is_ok());
+        check_url(asked, None)?;
         let settings = rules.integration(id, space, asked)?;
         let created = settings::unsaved(id, space, context.cluster().now(), settings.clone());
         caller.changed.get_or_init(|| id);
@@ -95,6 +96,7 @@ pub(super) async fn update(
         let update = Update::new(asked, &before)?;
         let mut after = update.apply(&before)?;
         caller.set_fields(&changed_fields::between(&before, &after));
+        check_url(&after, Some(stored))?;
         let mut is_trusted = stored.settings.is_trusted;
         if update.names_target() {
             check_kafka(caller, before.target.as_ref())?;
@@ -239,6 +241,18 @@ fn check_kafka(caller: &AuthenticatedRequest, target: Option<&Target>) -> Result
     let checked = caller.identity.check_admin();
     checked
         .map_err(|denied| Status::permission_denied(format!("target.kafka: {}", denied.message())))
+}
+
+/// An ambiguous URL that is already stored must not block other changes.
+pub(in crate::services) fn check_url(
+    asked: &CreateIntegrationRequest,
+    stored: Option<&Integration>,
+) -> Result<(), Status> {
+    let Some(target) = &asked.target else {
+        return Ok(());
+    };
+    secrets::check_changed_url(target, stored.map(mainstay_targets::decode).as_ref())
+        .map_err(|invalid| Status::invalid_argument(invalid.to_string()))
 }
 
 fn check_not_export(stored: &Integration, instead: &str) -> Result<(), Status> {
