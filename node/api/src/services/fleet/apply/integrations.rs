@@ -22,7 +22,9 @@ use super::{
 use crate::{
     context::{api_context::new_id, prose::counted},
     services::integrations::{
-        SettingsRules, changes::check_not_partitioned, check_level, messages, transforms,
+        SettingsRules,
+        changes::{check_not_partitioned, check_url},
+        check_level, messages, transforms,
     },
 };
 
@@ -52,6 +54,7 @@ impl Planner<'_> {
             let kept = stored.map_or_else(Vec::new, |stored| {
                 self.keep_integration(table, &mut request, stored)
             });
+            check_url(&request, present.as_deref())?;
             let mut settings = rules
                 .integration(id, space.id, &request)
                 .map_err(|error| name_kept_keys(error, "integration", &kept))?;
