@@ -251,8 +251,9 @@ PAIRS = [("token", "s3cret"), ("site", "north"), ("site", "south")]
 
 
 @pytest.mark.parametrize(("program", "user"), [
-    (".", PAIRS), ("{payload, user_properties}", PAIRS), ("del(.user_properties) | .payload |= {temp}", None), ("{payload}", None),
-    ("del(.user_properties.token)", [("site", "south")]), ('.user_properties = {unit: "C"}', [("unit", "C")]),
+    (".", PAIRS), ("{payload, user_properties}", PAIRS), ("del(.user_properties) | .payload |= {temp}", None),
+    ("{payload}", None), ("del(.user_properties.token)", [("site", "south")]),
+    ('.user_properties = {unit: "C"}', [("unit", "C")]),
 ])
 def test_a_result_is_sent_with_the_user_properties_that_it_has(cluster, broker, program, user):
     create(broker, program + ' | .topic = "out"', REPUBLISH, "in")
@@ -267,7 +268,8 @@ def test_a_result_is_sent_with_the_user_properties_that_it_has(cluster, broker, 
 
 
 def test_invalid_user_properties_are_an_error(broker):
-    for value, problem in ("[]", "an object"), ("{a: 1}", "a string"), (r'{a: "\u0000"}', "user_prop"), ('{a: ("x" * 65535)}', "exceed"):
+    problems = {"[]": "an object", "{a: 1}": "a string", r'{a: "\u0000"}': "user_properties", '{a: ("x" * 65535)}': "exceed"}
+    for value, problem in problems.items():
         assert problem in tried(broker, f".user_properties = {value}", b"1")[0], value
 
 
