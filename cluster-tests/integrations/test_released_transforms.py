@@ -16,6 +16,7 @@ from source import Broker, new_api
 from test_jq import JQ_MEMORY, LENIENT, jq  # noqa: F401
 from transforms import REPUBLISH, create
 
+from support.client5 import Client5
 from support.cluster import LONG, Cluster, binary
 from support.released import VERSIONS, released_binary
 
@@ -190,6 +191,23 @@ def test_a_stored_program_adds_no_user_property_and_a_stored_url_blocks_no_updat
         call(integration, "PATCH", transform=text + " # Checked")
         call(integration, "POST", "/deadLetters:replay")
         assert integration.wait_drained().delivered == 1
+
+
+def test_a_stored_program_drops_no_property_that_its_target_sent():
+    with Cluster(1, program=released_binary(INFERRING)) as cluster, contextlib.closing(Webhook()) as hook:
+        hook.start()
+        broker, text = Broker(cluster), 'strict | {topic: "out", payload}'
+        republisher, webhook = (create(broker, text, target, "in") for target in (REPUBLISH, {"webhook": {"url": hook.url}}))
+        restart_with(cluster, binary())
+        client = Client5(cluster.nodes[0]["mqtt"], broker.login)
+        client.connect("five")
+        client.subscribe("out")
+        client.publish("in", b"1", user=[("site", "north")])
+        assert (republisher.wait_drained().dead_letters, webhook.wait_drained().delivered) == (1, 1)
+        call(republisher, "PATCH", transform='{topic: "out", payload, user_properties}')
+        call(republisher, "POST", "/deadLetters:replay")
+        assert client.message().properties == {"user": [("site", "north")]}
+        client.disconnect()
 
 
 def test_applying_an_unchanged_file_leaves_a_stored_program_as_it_is():

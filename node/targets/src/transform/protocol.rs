@@ -23,6 +23,8 @@ pub(super) struct Job<'a> {
     pub(super) is_stepwise: bool,
     /// The worker also replies with warnings.
     pub(super) is_trial: bool,
+    /// The bits of the optional MQTT 5 properties that the target sends.
+    pub(super) sent_properties: u64,
     pub(super) messages: Vec<JobMessage<'a>>,
 }
 
@@ -56,6 +58,7 @@ impl<'a> Job<'a> {
         out.extend(self.max_results.to_le_bytes());
         out.extend(self.max_bytes.to_le_bytes());
         out.extend([self.is_stepwise, self.is_trial].map(u8::from));
+        out.extend(self.sent_properties.to_le_bytes());
         write_frame(&mut out, self.program.as_bytes());
         for message in &self.messages {
             out.extend(message.id.0);
@@ -75,6 +78,7 @@ impl<'a> Job<'a> {
             max_bytes: u32::from_le_bytes(take(bytes)?),
             is_stepwise: take(bytes)? == [1],
             is_trial: take(bytes)? == [1],
+            sent_properties: u64::from_le_bytes(take(bytes)?),
             program: std::str::from_utf8(&take_frame(bytes)?[4..]).ok()?,
             messages: Vec::new(),
         };

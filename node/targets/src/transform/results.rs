@@ -33,7 +33,7 @@ pub(super) type Warnings = BTreeSet<String>;
 /// # Errors
 /// The program failed or yielded something invalid.
 pub(super) fn transform(
-    compiled: &Compiled,
+    (compiled, sent_properties): (&Compiled, u64),
     message: JobMessage<'_>,
     object: &mut InputObject,
     out: &mut Vec<u8>,
@@ -58,7 +58,7 @@ pub(super) fn transform(
                 "a result is {kind}; expected an object such as {{payload: VALUE}}"
             ));
         };
-        encode(compiled, &input, &fields, result, out)?;
+        encode((compiled, sent_properties), &input, &fields, result, out)?;
         if let Some(warnings) = &mut warnings {
             warn_of_ignored_fields(&fields, result, warnings);
         }
@@ -91,7 +91,7 @@ pub(super) fn transform(
 
 /// `fields`: what the program got.
 fn encode(
-    compiled: &Compiled,
+    (compiled, sent_properties): (&Compiled, u64),
     input: &Input<'_>,
     fields: &Map,
     result: &Map,
@@ -103,7 +103,7 @@ fn encode(
         input,
         (fields, result),
         changed.is_some(),
-        compiled.may_add_properties,
+        (!compiled.may_add_properties).then_some(sent_properties),
     )?;
     let original = &input.record;
     let topic = field(result, "topic")

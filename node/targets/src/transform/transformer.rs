@@ -12,6 +12,7 @@ use super::{
     crashes::Crashes,
     pool::{Finished, Tenant, Workers, lock},
     process::JobError,
+    properties,
     protocol::{Job, JobMessage},
     stored::StoredProgram,
 };
@@ -67,6 +68,7 @@ impl Transformer {
             max_bytes: 1,
             is_stepwise: false,
             is_trial: true,
+            sent_properties: 0,
             messages: Vec::from_iter(message),
         };
         let mut finished = self.tenant.run(job, sample.as_slice()).await;
@@ -123,6 +125,7 @@ impl Transformer {
             max_bytes: request_bytes as u32,
             is_stepwise: is_suspect || lock(&self.crashes).is_failing(),
             is_trial: false,
+            sent_properties: properties::sent_by(&integration.settings.target),
             messages: Vec::from_iter(
                 messages
                     .iter()

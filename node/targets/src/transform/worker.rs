@@ -161,7 +161,7 @@ impl Worker {
             records.clear();
             let mut warnings = job.is_trial.then(Warnings::new);
             let transformed = results::transform(
-                compiled,
+                (compiled, job.sent_properties),
                 *message,
                 &mut object,
                 &mut records,
