@@ -378,6 +378,9 @@ def test_difference_retained_message_after_its_publisher_loses_access(site, both
 def test_difference_slash_in_a_user_name(site, both):
     """Mosquitto 2.1 denies it too."""
     site.configure(entry("ann/door"), "pattern users/%u/#\n")
+    code, _, err = site.attempt()
+    assert code == 1 and 'allow nothing to a name with /: "ann/door"' in err and not site.exists(), err
+    site.configure(entry("ann/door"), "pattern users/%u/#\nuser ann/door\ntopic doors/ann\n")
     brokers = both(flags=["--default"])
     assert [may_publish(broker, Peer("ann/door", "a"), "users/ann/door/x") for broker in brokers] == [True, False]
 
@@ -506,6 +509,27 @@ def test_a_ca_without_a_crl_stops_the_import(site):
             mosquitto.code(None, context)
     code, _, err = site.attempt()
     assert code == 1 and "crlfile has no CRL of CA certificate 2" in err and not site.exists(), err
+
+
+def test_a_root_without_a_crl_admits_no_client_of_its_other_cas(site, both):
+    ca, port = Authority(site), free_port()
+    listed, sibling = ca.root.intermediate("CN=Listed"), ca.root.intermediate("CN=Sibling")
+    ca.crl_file.write_bytes(listed.crl())
+    cas = site.write("cas.pem", (ca.root.pem() + listed.pem()).decode())
+    site.configure(entry("alice"), None, ca.listener(port).replace(f"cafile {ca.root.file()}", f"cafile {cas}"))
+    brokers = both(flags=["--default"])
+    brokers[0].address, brokers[1].address = f"127.0.0.1:{port}", site.cluster.nodes[0]["mqtts"]
+
+    def is_admitted(broker, signer, *chain):
+        context = ca.context()
+        context.load_cert_chain(*signer.issue("CN=device").files(*chain))
+        try:
+            return broker.code(None, context) == 0
+        except (Closed, OSError):
+            return False
+
+    for broker in brokers:
+        assert [is_admitted(broker, *one) for one in ([listed, listed], [sibling, sibling], [ca.root])] == [True, False, False]
 
 
 def test_a_crl_of_another_ca_leaves_no_broker_behind(site):

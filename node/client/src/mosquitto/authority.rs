@@ -57,16 +57,21 @@ impl Authority {
                 "{place}: require_certificate needs a cafile, or a capath prepared by `openssl rehash`"
             ));
         }
-        let trust = CertificateTrust {
-            certificates: pem::write_certificates(&certificates),
-            ignore_dates: listener.ignores_dates,
-        };
         let crls = listener
             .crlfile
             .as_ref()
             .map(|file| read_crls(file, &certificates))
             .transpose()?
             .unwrap_or_default();
+        // With CRLs, OpenSSL refuses a client whose issuer has none. So a root without one must not admit clients of its other CAs.
+        certificates.retain(|der| {
+            let subject = Fields::of(der).map(|ca| ca.subject);
+            crls.is_empty() || crls.iter().any(|crl| crl_issuer(crl) == subject)
+        });
+        let trust = CertificateTrust {
+            certificates: pem::write_certificates(&certificates),
+            ignore_dates: listener.ignores_dates,
+        };
         Ok(Some(Self { trust, crls }))
     }
 }

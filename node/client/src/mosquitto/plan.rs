@@ -7,7 +7,7 @@ use std::{
 };
 
 use mainstay_files::ca_limits;
-use mainstay_proto::mainstay::v1::{NewPassword, Rule, UserSpec};
+use mainstay_proto::mainstay::v1::{NewPassword, Rule, UserSpec, rule::Effect};
 
 use super::{
     Options,
@@ -112,7 +112,43 @@ impl Plan {
         if has_anonymous {
             plan.add(String::new(), acl.anonymous, None);
         }
+        if let Some(file) = acl_file {
+            plan.check_slashes(&file.value, diagnostics);
+        }
         Ok(plan)
+    }
+
+    /// Mosquitto before 2.1 lets `%u` span levels, and Mainstay skips such a rule. The imported broker acknowledges denied
+    /// publishes, so a user that relies on the pattern would lose its messages without notice.
+    fn check_slashes(&self, acl_file: &Path, diagnostics: &mut Diagnostics) {
+        let allows_by_name =
+            |rule: &&Rule| rule.effect() == Effect::Allow && rule.filter.contains("${username}");
+        let Some(pattern) = self.patterns.iter().find(allows_by_name) else {
+            return;
+        };
+        let users = self
+            .users
+            .values()
+            .filter(|user| user.name.contains('/') && !user.roles.is_empty());
+        let (without_rules, with_rules): (Vec<_>, Vec<_>) =
+            users.partition(|user| user.rules.is_empty());
+        let text = |users: &[&UserSpec]| {
+            let names = abridge(&Vec::from_iter(users.iter().map(|user| &user.name)));
+            format!(
+                "patterns with %u, such as {:?}, allow nothing to a name with /: {names}",
+                pattern.filter.replace("${username}", "%u")
+            )
+        };
+        if !with_rules.is_empty() {
+            diagnostics.warning(acl_file.display(), text(&with_rules));
+        }
+        if !without_rules.is_empty() {
+            let text = format!(
+                "{}; give each its topics in a `user` section",
+                text(&without_rules)
+            );
+            diagnostics.problem(acl_file.display(), text);
+        }
     }
 
     fn add(&mut self, name: String, rules: Vec<Rule>, password: Option<NewPassword>) {
