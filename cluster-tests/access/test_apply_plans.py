@@ -9,6 +9,7 @@ import pytest
 from test_apply import apply, attempt, ids
 
 from support.cluster import Cluster
+from support.released import released_binary
 from support.spaces import cli, unique
 
 TABLES = 'prune = true\nrole = [{ name = "guest", rules = ["allow all a/#"] }]\nuser = [{ name = "kept", password = "p" }]\n'
@@ -28,6 +29,15 @@ def test_a_plan_with_new_objects_is_confirmed_once(cluster: Cluster) -> None:
     assert attempt(cluster, text, "--plan", "")[0] == 2
     assert len(apply(cluster, text, "--plan", plan)) == 3
     assert attempt(cluster, text, "--plan", plan)[0] == 1
+
+
+def test_a_node_that_would_ignore_the_plan_gets_no_change(cluster: Cluster) -> None:
+    text = f'[[broker]]\nname = "{unique("broker")}"\n{TABLES}'
+    with Cluster(1, program=released_binary("0.6.0")) as old:
+        old.program = cluster.program
+        status, _, error = attempt(old, text, "--plan", planned(cluster, text))
+        assert status == 1 and "would ignore the plan" in error, error
+        assert len(apply(old, text)) == 3
 
 
 @pytest.mark.parametrize("edit", [

@@ -56,6 +56,20 @@ pub(super) async fn run(options: &Apply, printer: &Printer) -> Result<(), Failur
         check_watched: options.wait_watched,
         plan_id: options.plan.clone().unwrap_or_default(),
     };
+    if !request.plan_id.is_empty() && !request.dry_run {
+        // A node of 0.6.0 would ignore the ID and apply the file. Its dry runs have no ID.
+        let trial = ApplyRequest {
+            dry_run: true,
+            plan_id: String::new(),
+            ..request.clone()
+        };
+        let call = client.query("mainstay.v1.FleetService", "Apply", &trial);
+        let response: ApplyResponse = Box::pin(call).await?;
+        if response.plan_id.is_empty() {
+            let text = "--plan: the node runs a release before 0.7.0, which would ignore the plan; use an upgraded node";
+            return Err(Failure::Refused(text.to_owned()));
+        }
+    }
     let deadline = Instant::now() + WATCHED_TIMEOUT;
     let mut response: ApplyResponse = loop {
         let call = client.query("mainstay.v1.FleetService", "Apply", &request);
