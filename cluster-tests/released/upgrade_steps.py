@@ -2,6 +2,8 @@
 
 `third` and `fourth` are the parts `format_3` and `format_4` of a manifest."""
 
+import tomllib
+
 from check_data import Subject
 from check_format3 import V1, call
 from check_format5 import Json
@@ -63,3 +65,22 @@ def name_user_properties(cluster: Subject, fourth: Json) -> None:
             path = f"/integrations/{one['id']}"
             corrected = call(cluster, "GET", path)["transform"].replace("{topic:", "{user_properties, topic:")
             call(cluster, "PATCH", path, {"updateMask": "transform", "transform": corrected})
+
+
+def delete_by_hand(cluster: Subject, one: Json, step: Json) -> list[str]:
+    """0.7.0: pruning deletes no user or route if that could admit a client. Returns the changes that remain for the file."""
+    folder = tomllib.loads(one["before"])["folder"]
+    brokers = cluster.all(f"/iot-broker/v1/brokers?folderId={folder}", "brokers")
+    space = next(broker["id"] for broker in brokers if broker["name"] == one["name"])
+    users = {user.get("name"): user["id"] for user in cluster.all(f"{V1}/spaces/{space}/users", "users")}
+    remaining = []
+    for change in step["changes"]:
+        action, kind, name = change.split(" ", 2)
+        if (action, kind) == ("DELETED", "user"):
+            if name in users:
+                call(cluster, "DELETE", f"/users/{users[name]}")
+        elif (action, kind) == ("DELETED", "route"):
+            call(cluster, "POST", "/routes:delete", {"serverName": name})
+        else:
+            remaining.append(change)
+    return remaining
