@@ -42,7 +42,7 @@ fn matches_any_topic(filter: &str, registry: Option<&str>) -> bool {
 fn can_match(filter: &str, topic: &[Level<'_>]) -> bool {
     let mut topic = topic.iter();
     for level in filter.split('/') {
-        // A value may contain `/`, so nothing after a placeholder is known.
+        // In a deny rule, a value may contain `/`, so nothing after a placeholder is known.
         let before_value = level.split_once("${").map(|(before, _)| before);
         let is_match = match (level, topic.next(), before_value) {
             ("#", ..) | (_, Some(Level::Subtopics), _) | (_, Some(Level::AnyId), Some(_)) => {

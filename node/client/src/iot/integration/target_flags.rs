@@ -98,7 +98,7 @@ pub(super) struct KafkaFlags {
     /// Kafka: the SASL mechanism for --username (default: scram-sha-512).
     #[arg(long, value_name = "MECHANISM", value_enum)]
     sasl_mechanism: Option<SaslMechanism>,
-    /// Kafka: use TLS; implied by --target-ca-file and --target-cert-file, and by the mechanism plain except on loopback.
+    /// Kafka: use TLS; implied by --target-ca-file and --target-cert-file, and by the mechanism plain without --allow-plaintext.
     #[arg(long)]
     kafka_tls: bool,
     /// Kafka: let the mechanism plain send the password without TLS.
