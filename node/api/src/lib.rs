@@ -29,14 +29,10 @@ pub use self::{
     context::{
         api_context::{ApiContext, Options},
         node_services::{
-            ConnectionLogReader, DataPublisher, IntegrationTargets, Monitoring, NoLog,
-            NoMonitoring, NoPublisher, NotPublished,
+            ConnectionLogReader, DataPublisher, IntegrationTargets, Monitoring, NotPublished,
         },
     },
-    identity::{
-        passwords::{WeakPassword, check_password},
-        tokens,
-    },
+    identity::tokens,
     services::{
         backup,
         cluster::NodeParts,

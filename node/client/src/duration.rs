@@ -16,7 +16,7 @@ pub fn seconds(text: &str) -> Option<i64> {
 }
 
 /// Its two largest units, such as `2h5m` or `1s250ms`.
-pub fn text(duration: Duration) -> String {
+pub(crate) fn text(duration: Duration) -> String {
     let mut rest = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let largest = UNITS.iter().position(|(_, unit)| rest >= *unit);
     let Some(largest) = largest else {

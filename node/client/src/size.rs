@@ -1,7 +1,7 @@
 //! Sizes as people write and read them.
 
 /// Reads bytes: `1048576`, `100MiB`, `1.5GiB` or `500MB`.
-pub fn parse(text: &str) -> Option<u64> {
+pub(crate) fn parse(text: &str) -> Option<u64> {
     mainstay_core::limits::parse_size(text)
 }
 

@@ -77,7 +77,8 @@ impl ShardSet {
     }
 
     /// Whether the shard is in the set.
-    pub fn contains(self, shard: ShardId) -> bool {
+    #[cfg(test)]
+    pub(crate) fn contains(self, shard: ShardId) -> bool {
         self.0 & Self::of(shard).0 != 0
     }
 
@@ -128,7 +129,7 @@ pub struct LogPosition(pub u64);
 
 impl LogPosition {
     /// A batch holds at most `1 << OFFSET_BITS` commands.
-    pub const OFFSET_BITS: u32 = 10;
+    pub(crate) const OFFSET_BITS: u32 = 10;
 
     /// The place of the command `offset` of the entry `index`.
     pub fn new(index: Index, offset: usize) -> Self {
@@ -373,7 +374,7 @@ impl Principal {
 
     /// Whose topics it has. A user has those of its registry or broker, narrowed by its rules.
     #[inline]
-    pub fn topic_actor(&self) -> Actor {
+    pub(crate) fn topic_actor(&self) -> Actor {
         match (self.actor, self.space) {
             (Actor::User(_), SpaceId::Registry(_)) => Actor::Registry,
             (Actor::User(_), SpaceId::Broker(_)) => Actor::Broker,

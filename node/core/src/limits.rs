@@ -11,14 +11,14 @@ use std::time::Duration;
 
 /// Commands in one log entry. More made measurements no faster, and a [`crate::ids::LogPosition`] has no place for many
 /// more.
-pub const BATCH_COMMANDS: usize = 512;
+pub(crate) const BATCH_COMMANDS: usize = 512;
 /// Bytes of one log entry, unless a single command is larger. Larger entries would hold up Raft's heartbeats.
 pub const BATCH_BYTES: usize = 64 * 1024;
 /// Log entries of one lane that are proposed at once. Under load, further commands wait and make the next entries
 /// larger.
-pub const BATCHES_IN_FLIGHT: usize = 4;
+pub(crate) const BATCHES_IN_FLIGHT: usize = 4;
 /// Commands of a node that wait for the log. Above it, further ones are refused.
-pub const PROPOSER_QUEUE: usize = 64 * 1024;
+pub(crate) const PROPOSER_QUEUE: usize = 64 * 1024;
 /// Bytes of these commands.
 pub const PROPOSER_BYTES: usize = 64 * 1024 * 1024;
 /// The most messages that one grant of credit lets the shards of a node propose.
@@ -38,19 +38,19 @@ pub const ATTRIBUTE_BYTES: usize = 256;
 pub const PROPERTY_BYTES: usize = 64 * 1024;
 
 /// Topic aliases of one connection, in each direction.
-pub const TOPIC_ALIASES: u16 = 64;
+pub(crate) const TOPIC_ALIASES: u16 = 64;
 
 /// Payloads up to this size are copied into each receiver's buffer; larger ones are shared.
 pub const COPY_BYTES: usize = 4 * 1024;
 /// Frames of a link that are sent and not acknowledged.
-pub const LINK_WINDOW_FRAMES: usize = 256;
+pub(crate) const LINK_WINDOW_FRAMES: usize = 256;
 /// Bytes of a link that are sent and not acknowledged.
-pub const LINK_WINDOW_BYTES: usize = 8 * 1024 * 1024;
+pub(crate) const LINK_WINDOW_BYTES: usize = 8 * 1024 * 1024;
 /// Bytes that wait for a link. Above it, messages at QoS 0 are dropped, and the sockets of publishers at QoS 1 and 2
 /// are not read.
-pub const LINK_QUEUE_BYTES: usize = 16 * 1024 * 1024;
+pub(crate) const LINK_QUEUE_BYTES: usize = 16 * 1024 * 1024;
 /// Bytes of messages in one frame of a link.
-pub const FRAME_BYTES: usize = 256 * 1024;
+pub(crate) const FRAME_BYTES: usize = 256 * 1024;
 
 // What follows, up to `TOPIC_BYTES`, decides what the replicated state becomes: every node must have the same value, so a
 // change needs a new feature level. See node/docs/develop/adding-features.md#a-limit-that-apply-checks.
@@ -66,32 +66,36 @@ pub const MAX_ALIASES: usize = 100;
 pub const MAX_EXPORTS: usize = 1;
 /// How much one command removes, so that it does not take long: `Sweep` sessions and filters of an ended node, `Purge`
 /// retained messages and devices, `Expire` messages of ended persistent sessions.
-pub const SWEEP_BATCH: usize = 256;
+pub(crate) const SWEEP_BATCH: usize = 256;
 /// How many persistent sessions one `Expire` or `Purge` command ends. Each may have thousands of subscriptions to remove.
-pub const EXPIRY_BATCH: usize = 16;
+pub(crate) const EXPIRY_BATCH: usize = 16;
 /// For how many persistent sessions, tokens or operations one `AdvanceClock` command sets an end.
-pub const BEGIN_BATCH: usize = 1024;
+pub(crate) const BEGIN_BATCH: usize = 1024;
 /// How many persistent sessions one `Expire` command looks at to give them changed limits.
-pub const LIMIT_BATCH: usize = 1024;
+pub(crate) const LIMIT_BATCH: usize = 1024;
 /// How many messages one `Expire` command drops because of changed limits, and after how many its sweep begins no other queue.
-pub const LIMIT_DROPS: usize = 16 * 1024;
+pub(crate) const LIMIT_DROPS: usize = 16 * 1024;
 /// The longest step of the cluster's clock; apply ignores a longer one.
-pub const CLOCK_STEP_MOST: Duration = Duration::from_secs(120);
+pub(crate) const CLOCK_STEP_MOST: Duration = Duration::from_secs(120);
 /// Session and will deadlines of MQTT 5 are rounded up to this, so that many share one step of the cluster clock.
-pub const DEADLINE_RESOLUTION: Duration = Duration::from_millis(250);
+pub(crate) const DEADLINE_RESOLUTION: Duration = Duration::from_millis(250);
 
 /// The size at which the blocks of a spool are sealed into a chunk. A consumer holds one chunk in memory.
-pub const CHUNK_BYTES: u64 = 4 * 1024 * 1024;
+pub(crate) const CHUNK_BYTES: u64 = 4 * 1024 * 1024;
 /// Memory for the blocks of all spools. Above it, smaller chunks are sealed.
-pub const OPEN_SPOOL_BYTES: u64 = 32 * 1024 * 1024;
+pub(crate) const OPEN_SPOOL_BYTES: u64 = 32 * 1024 * 1024;
 /// Groups of shared subscriptions in one space. Each stores its own copy of a message. Never lower it.
-pub const SPACE_GROUPS: usize = 1_000;
+pub(crate) const SPACE_GROUPS: usize = 1_000;
 /// Devices create no group in a registry that has this many, so that one of them cannot lock its back end out.
-pub const DEVICE_GROUPS: usize = SPACE_GROUPS / 2;
+pub(crate) const DEVICE_GROUPS: usize = SPACE_GROUPS / 2;
 
 /// Whether a user may not take more of a limit of its space, of which `used` is taken. The last tenth is kept for other logins:
 /// there, a user gets one more only while it has fewer than remain free. `has(n)` tells whether it has at least `n`.
-pub fn is_user_share_used(limit: usize, used: usize, has: impl FnOnce(usize) -> bool) -> bool {
+pub(crate) fn is_user_share_used(
+    limit: usize,
+    used: usize,
+    has: impl FnOnce(usize) -> bool,
+) -> bool {
     // Bounds the work of `has`.
     const MAX_COUNTED: usize = 1_000;
     let free = limit.saturating_sub(used);
@@ -114,7 +118,7 @@ pub const LOGIN_POSITIONS: usize = 1_000;
 /// Rules of one user, with those of its roles. Each message that is checked may be compared with all of them.
 pub const MAX_RULES: usize = 1_000;
 /// Roles of one user or issuer.
-pub const USER_ROLES: usize = 16;
+pub(crate) const USER_ROLES: usize = 16;
 /// Attributes of one user.
 pub const USER_ATTRIBUTES: usize = 32;
 /// Roles of one registry or broker, beside the built-in ones.
@@ -127,7 +131,7 @@ pub const ISSUER_REVOCATIONS: usize = 1_000_000;
 pub const LOGIN_ROUTES: usize = 10_000;
 /// Bytes that one log entry should add by copying wills and events for further spools; a node that fails leaves hundreds of
 /// them. The others wait for a later entry, but before feature level 9 their copies are dropped.
-pub const WILL_COPY_BYTES: usize = 16 * 1024 * 1024;
+pub(crate) const WILL_COPY_BYTES: usize = 16 * 1024 * 1024;
 /// Bytes of the copies of one will, which cannot be spread over entries. A published message has the same bound.
 pub(crate) const ONE_WILL_COPY_BYTES: usize = PROPOSER_BYTES;
 /// Bytes of a topic name or filter. Stored ones are read through the same check, so never lower it. A lower limit for
@@ -138,13 +142,13 @@ pub const TOPIC_BYTES: usize = 1024;
 
 /// After this time, a client that reads nothing no longer holds back its publishers. Other clients may read the same
 /// topics, and many publishers wait only some seconds for an answer.
-pub const IDLE_READER_DELAY: Duration = Duration::from_secs(1);
+pub(crate) const IDLE_READER_DELAY: Duration = Duration::from_secs(1);
 /// An answer to a publisher is held back for so long at most for a client that reads, but too slowly. Timers may be a
 /// quarter of a second late, so a publisher waits for less than 2 s.
-pub const SLOW_READER_DELAY: Duration = Duration::from_millis(1_700);
+pub(crate) const SLOW_READER_DELAY: Duration = Duration::from_millis(1_700);
 /// An answer is held back for so long at most because the queue of a connected persistent session is long. A publisher
 /// that waits longer would take the message for lost and send it again.
-pub const LONG_QUEUE_DELAY: Duration = Duration::from_secs(10);
+pub(crate) const LONG_QUEUE_DELAY: Duration = Duration::from_secs(10);
 
 /// A member of a group is closed when the oldest of its group messages has been the oldest for this long, so that
 /// another member gets them. A label of its space can set another time.

@@ -120,7 +120,7 @@ impl WallClock {
     }
 
     /// Whether the two differ by more than their rounding.
-    pub fn differs_from(self, other: Self) -> bool {
+    pub(crate) fn differs_from(self, other: Self) -> bool {
         self.offset_ms.abs_diff(other.offset_ms) > 2
     }
 }
@@ -136,7 +136,7 @@ pub struct ClusterTime(pub u64);
 impl ClusterTime {
     /// The next multiple of `resolution`, or this time if it is one.
     #[must_use]
-    pub fn round_up(self, resolution: Duration) -> Self {
+    pub(crate) fn round_up(self, resolution: Duration) -> Self {
         let millis = u64::try_from(resolution.as_millis()).unwrap_or(u64::MAX);
         Self(self.0.checked_next_multiple_of(millis).unwrap_or(self.0))
     }

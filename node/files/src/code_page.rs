@@ -229,7 +229,8 @@ pub fn all_that_fit(bytes: &[u8]) -> Vec<CodePage> {
 }
 
 /// The texts that the code pages that fit make of the bytes: a single one if they agree.
-pub fn texts(bytes: &[u8]) -> Vec<String> {
+#[cfg(test)]
+pub(crate) fn texts(bytes: &[u8]) -> Vec<String> {
     let pages = all_that_fit(bytes).into_iter();
     let mut texts: Vec<_> = pages.filter_map(|page| page.decode(bytes)).collect();
     texts.sort();

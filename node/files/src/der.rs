@@ -3,10 +3,10 @@
 //! Used on bytes from the network: it never panics and never copies. It is lenient on purpose: certificates of real
 //! devices have lengths and values that a strict parser refuses.
 
-pub const BOOLEAN: u8 = 0x01;
+pub(crate) const BOOLEAN: u8 = 0x01;
 pub const INTEGER: u8 = 0x02;
 pub const BIT_STRING: u8 = 0x03;
-pub const OCTET_STRING: u8 = 0x04;
+pub(crate) const OCTET_STRING: u8 = 0x04;
 pub const OBJECT_ID: u8 = 0x06;
 pub const SEQUENCE: u8 = 0x30;
 

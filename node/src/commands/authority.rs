@@ -42,7 +42,7 @@ impl KeyType {
     ///
     /// # Errors
     /// If the file cannot be read or holds no key.
-    pub fn of_file(path: &Path) -> Result<Option<Self>, Error> {
+    pub(crate) fn of_file(path: &Path) -> Result<Option<Self>, Error> {
         let key = pem::key_of_file(path).map_err(|source| Error::Key {
             path: path.to_owned(),
             source,
@@ -141,14 +141,14 @@ pub enum Error {
 
 /// A certificate authority with its key.
 #[derive(Debug)]
-pub struct Authority {
+pub(crate) struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: String,
 }
 
 /// A certificate and its key, PEM.
 #[derive(Debug)]
-pub struct IssuedCertificate {
+pub(crate) struct IssuedCertificate {
     pub certificate: String,
     pub key: String,
 }
@@ -158,7 +158,7 @@ impl Authority {
     ///
     /// # Errors
     /// If a file cannot be read or written, or is not a valid CA.
-    pub fn open_or_make(folder: &Path, key_type: KeyType) -> Result<Self, Error> {
+    pub(crate) fn open_or_make(folder: &Path, key_type: KeyType) -> Result<Self, Error> {
         let (certificate_file, key_file) = (folder.join("ca.crt"), folder.join("ca.key"));
         if certificate_file.exists() && key_file.exists() {
             let certificates = pem::certificates_of_file(&certificate_file);
@@ -188,7 +188,7 @@ impl Authority {
     ///
     /// # Errors
     /// If a file cannot be written.
-    pub fn make(folder: &Path, key_type: KeyType) -> Result<Self, Error> {
+    pub(crate) fn make(folder: &Path, key_type: KeyType) -> Result<Self, Error> {
         let make = |source| Error::Make {
             name: "ca".into(),
             source,
@@ -204,7 +204,7 @@ impl Authority {
     }
 
     /// The CA's certificate, PEM.
-    pub fn certificate(&self) -> &str {
+    pub(crate) fn certificate(&self) -> &str {
         &self.certificate
     }
 
@@ -212,7 +212,7 @@ impl Authority {
     ///
     /// # Errors
     /// If a name is no DNS name.
-    pub fn issue(
+    pub(crate) fn issue(
         &self,
         names: &[String],
         addresses: &[IpAddr],
@@ -253,7 +253,7 @@ impl Authority {
 impl IssuedCertificate {
     /// Whether those who trust this CA accept the certificate. [`Authority`] signs under the name of its own CAs, so that it
     /// cannot sign for one that was made by another program.
-    pub fn is_trusted_by(&self, authority: &Authority) -> bool {
+    pub(crate) fn is_trusted_by(&self, authority: &Authority) -> bool {
         let [own, ca] = [&self.certificate, &authority.certificate]
             .map(|text| CertificateDer::from_pem_slice(text.as_bytes()));
         let (Ok(own), Ok(ca)) = (own, ca) else {
@@ -282,7 +282,7 @@ impl IssuedCertificate {
     ///
     /// # Errors
     /// If a file cannot be written.
-    pub fn write(&self, folder: &Path, stem: &str) -> Result<(), Error> {
+    pub(crate) fn write(&self, folder: &Path, stem: &str) -> Result<(), Error> {
         write(folder, &format!("{stem}.key"), &self.key, PRIVATE)?;
         write(folder, &format!("{stem}.crt"), &self.certificate, PUBLIC)
     }

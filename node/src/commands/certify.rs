@@ -15,7 +15,7 @@ use crate::commands::authority::{Authority, Error, KeyType};
 
 /// What [`certify`] did.
 #[derive(Debug, PartialEq, Eq)]
-pub struct NewCertificates {
+pub(crate) struct NewCertificates {
     /// Whether there is a new certificate.
     pub is_new: bool,
     /// A sentence for each name that no client can connect to (earlier releases accepted them), and for a CA that RSA-only
@@ -29,7 +29,7 @@ pub struct NewCertificates {
 /// # Errors
 /// If a file cannot be read or written, a name for a new certificate is not ASCII, or the certificate that is there lacks
 /// one of the names or has another type of key.
-pub fn certify(
+pub(crate) fn certify(
     folder: &Path,
     names: &[String],
     key_type: Option<KeyType>,

@@ -43,7 +43,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Debug, thiserror::Error)]
 #[error("serving the console at {address}")]
-pub struct Error {
+pub(crate) struct Error {
     address: SocketAddr,
     #[source]
     source: io::Error,
@@ -54,7 +54,7 @@ pub struct Error {
 ///
 /// # Errors
 /// If the port cannot be bound.
-pub async fn start(data: &Path, port: u16) -> Result<String, Error> {
+pub(crate) async fn start(data: &Path, port: u16) -> Result<String, Error> {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let failed = |source| Error { address, source };
     let listener = TcpListener::bind(address).await.map_err(failed)?;

@@ -11,7 +11,7 @@ use tonic::Status;
 
 use crate::context::to_proto::quoted;
 
-pub fn status(conflict: Conflict, edit: &AccessEdit, catalog: &Catalog) -> Status {
+pub(crate) fn status(conflict: Conflict, edit: &AccessEdit, catalog: &Catalog) -> Status {
     let limit = |what: String| Status::failed_precondition(format!("limit reached: {what}"));
     match (conflict, edit) {
         (Conflict::LoginTaken { by }, _) => login_taken(catalog, by),

@@ -408,6 +408,6 @@ fn behind_others(state: &Replica, resource: ResourceId, now: WallTime) -> WallTi
     }
 }
 
-pub fn new_id() -> Result<ResourceId, Status> {
+pub(crate) fn new_id() -> Result<ResourceId, Status> {
     random::resource_id().map_err(|error: io::Error| Status::internal(error.to_string()))
 }

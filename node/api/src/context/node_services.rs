@@ -92,16 +92,6 @@ pub trait DataPublisher: fmt::Debug + Send + Sync + 'static {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default)]
-pub struct NoPublisher;
-
-#[tonic::async_trait]
-impl DataPublisher for NoPublisher {
-    async fn submit(&self, _: Submission) -> Result<(), NotPublished> {
-        Err(NotPublished::Unavailable)
-    }
-}
-
 /// The way of this node to the targets of integrations.
 #[tonic::async_trait]
 pub trait IntegrationTargets: fmt::Debug + Send + Sync + 'static {
@@ -152,9 +142,11 @@ pub trait ConnectionLogReader: fmt::Debug + Send + Sync + 'static {
     ) -> Result<ListLogResponse, Status>;
 }
 
+#[cfg(test)]
 #[derive(Clone, Copy, Debug, Default)]
-pub struct NoLog;
+pub(crate) struct NoLog;
 
+#[cfg(test)]
 #[tonic::async_trait]
 impl ConnectionLogReader for NoLog {
     async fn list(&self, _: ResourceId, _: &ListLogRequest) -> Result<ListLogResponse, Status> {
@@ -206,9 +198,11 @@ pub trait Monitoring: fmt::Debug + Send + Sync + 'static {
     async fn token_uses(&self) -> (HashMap<ResourceId, WallTime>, Vec<String>);
 }
 
+#[cfg(test)]
 #[derive(Clone, Copy, Debug, Default)]
-pub struct NoMonitoring;
+pub(crate) struct NoMonitoring;
 
+#[cfg(test)]
 #[tonic::async_trait]
 impl Monitoring for NoMonitoring {
     async fn of(&self, devices: &[ResourceId]) -> Vec<Option<DeviceMonitoringData>> {

@@ -26,7 +26,7 @@ pub(crate) fn check(
     topic: &str,
 ) -> Result<AccessCheck, topic::Error> {
     let (permissions, origin) = with_origin(state, user, client_id);
-    let mut check = access::check_with(state.catalog(), user, permissions, action, topic)?;
+    let mut check = access::check(state.catalog(), user, permissions, action, topic)?;
     if let Some(StreamFilter { name, .. }) = StreamFilter::parse(topic)
         && check.is_allowed
         && state.streams().named(&user.space, name).is_none()

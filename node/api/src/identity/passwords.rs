@@ -22,7 +22,7 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(30);
     "a password must have at least {LENGTH} characters from at least three classes (lower case, upper case, digits, \
      special); this one has {length} characters of {classes}"
 )]
-pub struct WeakPassword {
+pub(crate) struct WeakPassword {
     /// Its length in characters.
     pub length: usize,
     /// How many of the four classes it has.
@@ -33,7 +33,7 @@ pub struct WeakPassword {
 ///
 /// # Errors
 /// Says what it has; never the password.
-pub fn check_password(password: &str) -> Result<(), WeakPassword> {
+pub(crate) fn check_password(password: &str) -> Result<(), WeakPassword> {
     let has = |class: fn(&char) -> bool| usize::from(password.chars().any(|c| class(&c)));
     let classes = has(|c| c.is_lowercase())
         + has(|c| c.is_uppercase())
@@ -47,7 +47,7 @@ pub fn check_password(password: &str) -> Result<(), WeakPassword> {
 }
 
 /// Checks a password that clients may already have, so that its strength cannot be a condition.
-pub fn check_existing_password(password: &[u8]) -> Result<(), String> {
+pub(crate) fn check_existing_password(password: &[u8]) -> Result<(), String> {
     use password_hash::Error::{Malformed, Unsupported};
     // The most that a CONNECT packet holds.
     let max = usize::from(u16::MAX);
@@ -67,7 +67,7 @@ pub fn check_existing_password(password: &[u8]) -> Result<(), String> {
 
 /// Hashes new passwords, as many at once as there are cores; a clone shares the bound.
 #[derive(Clone, Debug)]
-pub struct Hasher {
+pub(crate) struct Hasher {
     permits: Arc<Semaphore>,
     cores: usize,
 }
@@ -79,7 +79,7 @@ impl Default for Hasher {
 }
 
 impl Hasher {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let cores = thread::available_parallelism().map_or(1, usize::from);
         Self {
             permits: Arc::new(Semaphore::new(cores)),
@@ -87,12 +87,12 @@ impl Hasher {
         }
     }
 
-    pub fn concurrency(&self) -> usize {
+    pub(crate) fn concurrency(&self) -> usize {
         self.cores
     }
 
     /// The PHC string of a password.
-    pub async fn hash(&self, password: &[u8]) -> Result<Arc<str>, Status> {
+    pub(crate) async fn hash(&self, password: &[u8]) -> Result<Arc<str>, Status> {
         let password = password.to_owned();
         let hashed = self.run(move || auth::hash_password(&password)).await?;
         match hashed {
@@ -102,7 +102,7 @@ impl Hasher {
     }
 
     /// The hash of the password, if it is one of these.
-    pub async fn find(
+    pub(crate) async fn find(
         &self,
         password: &[u8],
         kept: &[Password],

@@ -101,7 +101,7 @@ pub(crate) fn person_of(token: &Token) -> Option<&str> {
 }
 
 /// A service account's key.
-pub struct Key {
+pub(crate) struct Key {
     /// PEM of PKCS#8.
     pub private: String,
     pub public: String,
@@ -113,7 +113,7 @@ pub struct Key {
 ///
 /// # Errors
 /// If the system has no randomness.
-pub fn make_key() -> io::Result<Key> {
+pub(crate) fn make_key() -> io::Result<Key> {
     let failed = |why: &dyn std::fmt::Display| io::Error::other(why.to_string());
     let key = mainstay_files::crypto::generate_rsa_key(KEY_BITS).map_err(|e| failed(&e))?;
     let public = key.to_public_key();

@@ -17,13 +17,13 @@ const DURATION_FORMS: &str =
 const SIZE_FORMS: &str = r#"a size such as "1GiB", "500MB" or 1048576"#;
 
 #[derive(Debug)]
-pub struct RequestReader {
+pub(crate) struct RequestReader {
     descriptors: Descriptors,
     validator: Validator,
 }
 
 impl RequestReader {
-    pub fn new() -> Result<Self, Error> {
+    pub(crate) fn new() -> Result<Self, Error> {
         let descriptors = Descriptors::public()?;
         let validator = Validator::new(&descriptors)?;
         Ok(Self {
@@ -33,7 +33,7 @@ impl RequestReader {
     }
 
     /// Checks the names, types and limits of fields. Durations and sizes may have the units of the command line.
-    pub fn read<T: Name + Default>(&self, object: &Map<String, Json>) -> Result<T, Status> {
+    pub(crate) fn read<T: Name + Default>(&self, object: &Map<String, Json>) -> Result<T, Status> {
         let method = self.method_of::<T>()?;
         let mut message = DynamicMessage::new(method.input.clone());
         let mut object = object.clone();
@@ -45,7 +45,7 @@ impl RequestReader {
     }
 
     /// Checks the limits of fields.
-    pub fn check<T: Name>(&self, request: &T) -> Result<(), Status> {
+    pub(crate) fn check<T: Name>(&self, request: &T) -> Result<(), Status> {
         self.validator
             .check(self.method_of::<T>()?, &request.encode_to_vec())
     }

@@ -87,12 +87,14 @@ pub struct Server {
 /// A port that is served.
 #[derive(Clone, Debug)]
 pub struct ServedPort {
+    #[cfg_attr(not(test), expect(dead_code, reason = "only tests wait for the drain"))]
     connections: Arc<Semaphore>,
 }
 
 impl ServedPort {
     /// Waits after the drain until the last connection has ended, at most for `grace`; whether it has.
-    pub async fn drained(&self, grace: Duration) -> bool {
+    #[cfg(test)]
+    pub(crate) async fn drained(&self, grace: Duration) -> bool {
         let all = u32::try_from(CONNECTIONS).unwrap_or(u32::MAX);
         let wait = self.connections.acquire_many(all);
         tokio::time::timeout(grace, wait).await.is_ok()

@@ -24,7 +24,8 @@ pub(crate) use issuer::DEFAULT_CREATE_LIMIT;
 pub use issuer::IssuerCommand;
 pub use role::RoleCommand;
 pub use route::RouteCommand;
-pub use rule::{parse_rule, registry_warning, rule_text};
+pub(crate) use rule::rule_text;
+pub use rule::{parse_rule, registry_warning};
 pub(crate) use space::{DEFAULT_BROKER, find_broker, find_or_create_broker};
 pub use user::UserCommand;
 
@@ -44,7 +45,7 @@ pub enum Command {
 
 /// # Errors
 /// [`Error::is_usage`] tells wrong arguments from failures.
-pub async fn run(command: &Command, flags: &Flags, printer: &Printer) -> Result<(), Error> {
+pub(crate) async fn run(command: &Command, flags: &Flags, printer: &Printer) -> Result<(), Error> {
     let settings = Settings::load(flags)?;
     let session = Session::open_concise(&settings, printer)?;
     match command {

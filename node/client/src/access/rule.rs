@@ -13,7 +13,7 @@ use crate::{
     output::note,
 };
 
-pub fn rule_text(rule: &Rule) -> String {
+pub(crate) fn rule_text(rule: &Rule) -> String {
     let words = [rule.effect().as_str_name(), rule.action().as_str_name()];
     format!("{} {}", words.join(" ").to_ascii_lowercase(), rule.filter)
 }

@@ -14,7 +14,7 @@ use super::{
     typed::{dynamic, typed},
 };
 
-pub const ACCESS: &str = "mainstay.v1.AccessService";
+pub(crate) const ACCESS: &str = "mainstay.v1.AccessService";
 
 /// The API's limit for a page, and for the users of one import.
 const PAGE: usize = 1_000;
@@ -28,13 +28,13 @@ impl ApiClient {
     ///
     /// # Errors
     /// The server's status.
-    pub async fn users(&self, request: ListUsersRequest) -> Result<Vec<User>, Error> {
+    pub(crate) async fn users(&self, request: ListUsersRequest) -> Result<Vec<User>, Error> {
         self.messages("ListUsers", &request, "users").await
     }
 
     /// # Errors
     /// The server's status.
-    pub async fn roles(&self, space_id: &str) -> Result<Vec<Role>, Error> {
+    pub(crate) async fn roles(&self, space_id: &str) -> Result<Vec<Role>, Error> {
         let request = ListRolesRequest {
             space_id: space_id.to_owned(),
             ..Default::default()
@@ -44,7 +44,7 @@ impl ApiClient {
 
     /// # Errors
     /// The server's status.
-    pub async fn device_logins(&self, space_id: &str) -> Result<Vec<DeviceLogin>, Error> {
+    pub(crate) async fn device_logins(&self, space_id: &str) -> Result<Vec<DeviceLogin>, Error> {
         let request = ListDeviceLoginsRequest {
             space_id: space_id.to_owned(),
             ..Default::default()
@@ -54,7 +54,7 @@ impl ApiClient {
 
     /// # Errors
     /// The server's status.
-    pub async fn issuers(&self, space_id: &str) -> Result<Vec<Issuer>, Error> {
+    pub(crate) async fn issuers(&self, space_id: &str) -> Result<Vec<Issuer>, Error> {
         let space_id = space_id.to_owned();
         let request = ListIssuersRequest { space_id };
         let response: ListIssuersResponse = self.query(ACCESS, "ListIssuers", &request).await?;
@@ -80,7 +80,7 @@ impl ApiClient {
     ///
     /// # Errors
     /// The server's status.
-    pub async fn routes(&self) -> Result<Vec<Route>, Error> {
+    pub(crate) async fn routes(&self) -> Result<Vec<Route>, Error> {
         Ok(self.list_routes().await?.routes)
     }
 
@@ -93,7 +93,7 @@ impl ApiClient {
     ///
     /// # Errors
     /// The server's status. Earlier batches stay imported.
-    pub async fn import_users(
+    pub(crate) async fn import_users(
         &self,
         request: &ImportUsersRequest,
     ) -> Result<ImportUsersResponse, Error> {

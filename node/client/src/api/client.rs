@@ -54,7 +54,7 @@ const POLL: Duration = Duration::from_secs(1);
 const OPERATIONS: &str = "yandex.cloud.operation.OperationService";
 
 /// The descriptors of the API.
-pub fn pool() -> &'static DescriptorPool {
+pub(crate) fn pool() -> &'static DescriptorPool {
     static POOL: OnceLock<DescriptorPool> = OnceLock::new();
     POOL.get_or_init(|| {
         DescriptorPool::decode(PUBLIC_DESCRIPTORS).expect("the build wrote these descriptors")
@@ -71,7 +71,7 @@ pub struct ApiClient {
 }
 
 /// The fields of a request: only those that are set.
-pub type Dynamic<'a> = Vec<(&'a str, Value)>;
+pub(crate) type Dynamic<'a> = Vec<(&'a str, Value)>;
 
 impl ApiClient {
     /// A connection that is made with the first call.
@@ -164,7 +164,7 @@ impl ApiClient {
     ///
     /// # Errors
     /// The server's status.
-    pub async fn call(
+    pub(crate) async fn call(
         &self,
         service: &str,
         method: &str,
@@ -177,7 +177,7 @@ impl ApiClient {
     ///
     /// # Errors
     /// The server's status.
-    pub async fn call_with_proof(
+    pub(crate) async fn call_with_proof(
         &self,
         service: &str,
         method: &str,
@@ -196,7 +196,7 @@ impl ApiClient {
     ///
     /// # Errors
     /// The server's status.
-    pub async fn call_with_headers(
+    pub(crate) async fn call_with_headers(
         &self,
         service: &str,
         method: &str,
@@ -240,7 +240,7 @@ impl ApiClient {
     ///
     /// # Errors
     /// The last status, or why there is no answer.
-    pub async fn retrying<T, F>(&self, name: &str, call: impl Fn() -> F) -> Result<T, Error>
+    pub(crate) async fn retrying<T, F>(&self, name: &str, call: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Status>>,
     {
@@ -370,7 +370,10 @@ impl ApiClient {
     ///
     /// # Errors
     /// As [`ApiClient::call`].
-    pub async fn finished(&self, operation: DynamicMessage) -> Result<DynamicMessage, Error> {
+    pub(crate) async fn finished(
+        &self,
+        operation: DynamicMessage,
+    ) -> Result<DynamicMessage, Error> {
         let mut operation = operation;
         loop {
             let done = operation.get_field_by_name("done");

@@ -35,20 +35,22 @@ mod remote_test;
 #[cfg(test)]
 mod settings_test;
 
-pub use access::ACCESS;
+pub(crate) use access::ACCESS;
 pub use call_fault::CallFault;
 pub use channel::ApiChannel;
+pub use client::ApiClient;
 pub(crate) use client::descriptor;
-pub use client::{ApiClient, Dynamic, pool};
+pub(crate) use client::{Dynamic, pool};
 pub(crate) use connect_advice::advice;
 pub use error::Error;
 pub use flags::Flags;
 pub use mainstay_outbound::{Address, ConnectError};
-pub use ports::{API_PORT, MQTT_PORT, PLAIN_MQTT_PORT};
+pub use ports::API_PORT;
+pub(crate) use ports::{MQTT_PORT, PLAIN_MQTT_PORT};
 pub(crate) use renewal::outlast_renewal;
 pub use retries::Retries;
 pub use secret::Secret;
 pub use settings::{DEFAULT_DATA, Settings};
 pub use trust::authorities;
 pub(crate) use typed::{dynamic, typed};
-pub use variables::variable;
+pub(crate) use variables::variable;

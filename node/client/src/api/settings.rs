@@ -124,7 +124,7 @@ impl Settings {
     }
 
     /// Whether calls go to the local socket of a node (`--data`).
-    pub fn is_local(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         self.socket.is_some()
     }
 
@@ -151,7 +151,7 @@ impl Settings {
     ///
     /// # Errors
     /// If none was given, or it is none.
-    pub fn mqtt_address(&self, default_port: u16) -> Result<Address, Error> {
+    pub(crate) fn mqtt_address(&self, default_port: u16) -> Result<Address, Error> {
         let place = |says: fn(&Source) -> bool| self.sources.iter().position(says);
         let told = place(|source| source.given.endpoint.is_some());
         let own = place(|source| source.given.mqtt_endpoint.is_some());
@@ -180,7 +180,7 @@ impl Settings {
     ///
     /// # Errors
     /// If there is none.
-    pub fn folder(&self) -> Result<&str, Error> {
+    pub(crate) fn folder(&self) -> Result<&str, Error> {
         self.folder_if_any().ok_or_else(|| {
             let Some(folders) = &self.local_folders else {
                 return Error::Missing {

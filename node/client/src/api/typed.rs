@@ -23,7 +23,7 @@ impl ApiClient {
     ///
     /// # Errors
     /// The server's status, or the operation's error.
-    pub async fn change<R: Message + Default>(
+    pub(crate) async fn change<R: Message + Default>(
         &self,
         service: &str,
         method: &str,

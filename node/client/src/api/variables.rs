@@ -6,7 +6,7 @@ use std::ffi::{OsStr, OsString};
 pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Option<OsString>;
 
 /// A variable of the environment. An empty one is as none: pipelines set a variable to nothing where they have no value.
-pub fn variable(name: &str) -> Option<OsString> {
+pub(crate) fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
 }
 

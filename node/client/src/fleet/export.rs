@@ -43,7 +43,7 @@ const ROUNDS: u32 = 5;
 ///
 /// # Errors
 /// [`Error`]; what was written until then stays, and is marked as unfinished.
-pub async fn run(options: &Export, flags: &Flags, printer: &Printer) -> Result<(), Error> {
+pub(crate) async fn run(options: &Export, flags: &Flags, printer: &Printer) -> Result<(), Error> {
     let settings = Settings::load(flags)?;
     let api = ApiClient::connect(&settings)?;
     let folders: Vec<&str> = settings.folder()?.split(',').collect();

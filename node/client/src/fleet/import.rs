@@ -25,7 +25,7 @@ use crate::{
 ///
 /// # Errors
 /// [`Error`]; unless it is `Failed` or `Interrupted`, nothing was written.
-pub async fn run(options: &Import, flags: &Flags, printer: &Printer) -> Result<(), Error> {
+pub(crate) async fn run(options: &Import, flags: &Flags, printer: &Printer) -> Result<(), Error> {
     if options.dir.is_file() {
         return Err(Error::NotDirectory(options.dir.clone()));
     }

@@ -37,8 +37,8 @@ mod missing_test;
 mod moving_test;
 
 pub use error::Error;
-pub use export::run as export;
-pub use import::run as import;
+pub(crate) use export::run as export;
+pub(crate) use import::run as import;
 pub use options::{Export, Import};
 pub(crate) use source::is_strong_password;
 pub(crate) use user_list::read_user_list;

@@ -44,7 +44,8 @@ mod iot_test;
 mod logs_test;
 
 pub use args::PasswordFrom;
-pub use client::{ClientCommand, GroupCommand, TopFlags, top};
+pub(crate) use client::top;
+pub use client::{ClientCommand, GroupCommand, TopFlags};
 pub use error::Error;
 pub(crate) use explain::ExplainFlags;
 pub(crate) use fields::text_of;
@@ -82,7 +83,7 @@ pub async fn run(command: &IotCommand, flags: &Flags, printer: &Printer) -> Resu
 ///
 /// # Errors
 /// As [`run`].
-pub async fn run_concise(
+pub(crate) async fn run_concise(
     command: &IotCommand,
     flags: &Flags,
     printer: &Printer,

@@ -121,7 +121,7 @@ pub enum MqttError {
 
 impl MqttError {
     /// Whether the user gave the wrong arguments.
-    pub fn is_usage(&self) -> bool {
+    pub(crate) fn is_usage(&self) -> bool {
         matches!(
             self,
             Self::Usage(_) | Self::Topic { .. } | Self::ServerName(_)

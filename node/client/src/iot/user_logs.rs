@@ -24,7 +24,7 @@ pub struct LogFlags {
 impl LogFlags {
     /// # Errors
     /// If no broker or registry is selected, or the API's error.
-    pub async fn run(&self, flags: &Flags, printer: &Printer) -> Result<(), Error> {
+    pub(crate) async fn run(&self, flags: &Flags, printer: &Printer) -> Result<(), Error> {
         let settings = Settings::load(flags)?;
         let session = Session::open(&settings, printer)?;
         let space = self.space.resolve(&session).await?;

@@ -38,7 +38,7 @@ const IGNORE_DENIED: &str = "ignore";
 ///
 /// # Errors
 /// Unless it is [`Error::Incomplete`], [`Error::Skipped`] or [`Error::Output`], the cluster is as it was.
-pub async fn run(
+pub(crate) async fn run(
     common: &fleet::Import,
     options: &Options,
     flags: &Flags,

@@ -26,5 +26,5 @@ mod summary;
 mod target;
 
 pub use error::Error;
-pub use import::run as import;
+pub(crate) use import::run as import;
 pub use options::{Help, Options};

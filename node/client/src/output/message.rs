@@ -14,7 +14,7 @@ use super::Value;
 
 /// How fields are called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Names {
+pub(crate) enum Names {
     /// As in the message: snake_case.
     Fields,
     /// As in the HTTP API: camelCase.
@@ -22,7 +22,7 @@ pub enum Names {
 }
 
 /// The value of a message.
-pub fn of_message(message: &DynamicMessage, names: Names) -> Value {
+pub(crate) fn of_message(message: &DynamicMessage, names: Names) -> Value {
     match message.descriptor().full_name() {
         "google.protobuf.Timestamp" => time(message),
         "google.protobuf.Duration" => duration(message),

@@ -24,7 +24,7 @@ mod output_test;
 pub use error::Error;
 pub use format::Format;
 pub(crate) use message::base64;
-pub use message::{Names, of_message};
+pub(crate) use message::{Names, of_message};
 pub(crate) use note::{missing_nodes_warning, note, warn_of_missing_nodes};
 pub use printer::Printer;
 pub use record::{ToValue, non_empty};

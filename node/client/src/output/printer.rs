@@ -54,7 +54,8 @@ impl Printer {
     }
 
     /// What was printed to memory.
-    pub fn captured(&self) -> Vec<u8> {
+    #[cfg(test)]
+    pub(crate) fn captured(&self) -> Vec<u8> {
         let Some(captured) = &self.captured else {
             return Vec::new();
         };
@@ -65,7 +66,7 @@ impl Printer {
     }
 
     /// How messages' fields are called in this format.
-    pub fn names(&self) -> Names {
+    pub(crate) fn names(&self) -> Names {
         match self.format {
             Format::JsonRest => Names::Rest,
             Format::Text | Format::Yaml | Format::Json => Names::Fields,
@@ -112,7 +113,7 @@ impl Printer {
     ///
     /// # Errors
     /// [`Error`].
-    pub fn list(&self, value: &Value, table: &Table) -> Result<(), Error> {
+    pub(crate) fn list(&self, value: &Value, table: &Table) -> Result<(), Error> {
         if self.is_text() {
             return self.raw(table.drawn().as_bytes());
         }
@@ -123,7 +124,7 @@ impl Printer {
     ///
     /// # Errors
     /// [`Error`].
-    pub fn line(&self, value: &Value, line: &str) -> Result<(), Error> {
+    pub(crate) fn line(&self, value: &Value, line: &str) -> Result<(), Error> {
         if self.is_text() {
             return self.raw(format!("{line}\n").as_bytes());
         }

@@ -72,7 +72,7 @@ impl Table {
     }
 
     /// The lines, drawn with `+---+` and `|`.
-    pub fn drawn(&self) -> String {
+    pub(crate) fn drawn(&self) -> String {
         let widths = self.widths();
         let mut rule = String::from("+");
         for width in &widths {

@@ -29,7 +29,7 @@ impl Value {
     }
 
     /// The value of a key, if this is a map that has it.
-    pub fn field(&self, name: &str) -> Option<&Self> {
+    pub(crate) fn field(&self, name: &str) -> Option<&Self> {
         let Self::Map(entries) = self else {
             return None;
         };
@@ -40,7 +40,7 @@ impl Value {
     }
 
     /// The text, empty if this is none.
-    pub fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         match self {
             Self::Text(text) => text,
             _ => "",

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::{
     access::{StreamFilter, publish::publish, subscribe::subscribe},
-    ids::{ClientId, Principal, SpaceId},
+    ids::{Principal, SpaceId},
     protocol::topic::{self, TopicFilter, TopicName},
     state::catalog::{AllowedSlashes, Catalog, Decision, Permissions, Rule, RuleAction},
 };
@@ -44,21 +44,6 @@ impl AccessCheck {
 /// # Errors
 /// `topic` is not a valid topic name or filter.
 pub fn check(
-    catalog: &Catalog,
-    principal: &Principal,
-    client_id: &str,
-    action: RuleAction,
-    topic: &str,
-) -> Result<AccessCheck, topic::Error> {
-    let permissions = catalog.permissions(principal, &ClientId(client_id.into()));
-    check_with(catalog, principal, permissions, action, topic)
-}
-
-/// As [`check`], with the permissions of a session.
-///
-/// # Errors
-/// As [`check`].
-pub fn check_with(
     catalog: &Catalog,
     principal: &Principal,
     permissions: Option<Permissions>,

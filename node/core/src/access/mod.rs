@@ -18,9 +18,9 @@ mod subscribe;
 #[cfg(test)]
 mod access_test;
 
-pub use check::check_with;
 pub use check::{AccessCheck, check};
-pub use publish::{LastPermit, Permit, Retention, publish};
+pub(crate) use publish::{LastPermit, Retention};
+pub use publish::{Permit, publish};
 pub use stream::StreamFilter;
 pub(crate) use stream::UnreadableFilter;
 pub use subscribe::{DeniedFilter, GrantedFilters, subscribe};

@@ -8,7 +8,7 @@ use crate::{
 
 /// Whether the last message of a topic is retained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Retention {
+pub(crate) enum Retention {
     /// It never is.
     Never,
     /// A permanent topic of a registry space: whatever the RETAIN flag says.
@@ -26,16 +26,16 @@ pub struct Permit<'t> {
 
 impl<'t> Permit<'t> {
     /// The canonical topic, 1 to [`TOPIC_BYTES`] bytes.
-    pub fn topic(&self) -> &'t str {
+    pub(crate) fn topic(&self) -> &'t str {
         self.topic
     }
 
-    pub fn retention(&self) -> Retention {
+    pub(crate) fn retention(&self) -> Retention {
         self.retention
     }
 
     /// Whether a message with this RETAIN flag is retained.
-    pub fn is_retained(&self, retain: bool) -> bool {
+    pub(crate) fn is_retained(&self, retain: bool) -> bool {
         match self.retention {
             Retention::Never => false,
             Retention::Always => true,
@@ -92,7 +92,7 @@ fn is_bridge_state(topic: &str) -> bool {
 
 /// The permit that was given last, so that a burst of messages on one topic is decided once.
 #[derive(Debug, Default)]
-pub struct LastPermit {
+pub(crate) struct LastPermit {
     /// The topic as it was written.
     written: String,
     canonical: String,
@@ -106,7 +106,7 @@ impl LastPermit {
     /// As [`publish`], and whether the permit is that of the call before. [`Self::forget`] is due whenever the
     /// principal or the catalog is another.
     #[inline]
-    pub fn publish<'t>(
+    pub(crate) fn publish<'t>(
         &'t mut self,
         principal: &Principal,
         topic: &'t str,
@@ -131,7 +131,7 @@ impl LastPermit {
     }
 
     /// Lets the next call decide anew.
-    pub fn forget(&mut self) {
+    pub(crate) fn forget(&mut self) {
         self.retention = None;
     }
 }

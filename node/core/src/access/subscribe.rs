@@ -20,13 +20,13 @@ pub struct GrantedFilters {
 }
 
 impl GrantedFilters {
-    pub fn filters(&self) -> impl Iterator<Item = &TopicFilter> {
+    pub(crate) fn filters(&self) -> impl Iterator<Item = &TopicFilter> {
         self.canonical.iter().chain(&self.aliased)
     }
 
     /// A group needs the permission to read all that it covers. So `devices/…` in a shared subscription does not cover future
     /// aliases of any device, if its user may not read all devices.
-    pub fn narrow_for_group(
+    pub(crate) fn narrow_for_group(
         &mut self,
         principal: &Principal,
         filter: &TopicFilter,

@@ -36,7 +36,7 @@ pub struct Routes {
 }
 
 impl Routes {
-    pub fn set_nodes(&mut self, space: SpaceId, filter: &TopicFilter, nodes: NodeSet) {
+    pub(crate) fn set_nodes(&mut self, space: SpaceId, filter: &TopicFilter, nodes: NodeSet) {
         self.update(space, filter, |receivers| receivers.nodes = nodes);
     }
 
@@ -44,7 +44,7 @@ impl Routes {
         self.update(space, filter, |receivers| receivers.shards = shards);
     }
 
-    pub fn set_queued(&mut self, space: SpaceId, filter: &TopicFilter, is_queued: bool) {
+    pub(crate) fn set_queued(&mut self, space: SpaceId, filter: &TopicFilter, is_queued: bool) {
         self.update(space, filter, |receivers| receivers.is_queued = is_queued);
     }
 
@@ -134,12 +134,12 @@ pub struct RoutingTable {
 
 impl RoutingTable {
     /// Whether publishers have to wait for room in a spool.
-    pub fn holds(&self, space: &SpaceId, spool: SpoolId) -> bool {
+    pub(crate) fn holds(&self, space: &SpaceId, spool: SpoolId) -> bool {
         self.held_partitions.contains(&spool.partition()) && self.catalog.holds_publishers(space)
     }
 
     /// The same for the backlog of an integration.
-    pub fn holds_for(&self, integration: &Integration) -> bool {
+    pub(crate) fn holds_for(&self, integration: &Integration) -> bool {
         integration.settings.at_limit == AtLimit::HoldPublishers
             && self
                 .held_partitions

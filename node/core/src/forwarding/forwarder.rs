@@ -346,7 +346,7 @@ impl Forwarder {
     }
 
     /// How many messages of the report that [`Self::poll_report`] has just returned had no result.
-    pub fn take_filtered(&mut self) -> u32 {
+    pub(crate) fn take_filtered(&mut self) -> u32 {
         std::mem::take(&mut self.filtered)
     }
 

@@ -11,7 +11,7 @@ pub const HOLD_PUBLISHERS: &str = "hold";
 /// The label of a registry or broker that sets the order within its groups: `device` or `none`.
 pub const GROUP_ORDER_LABEL: &str = "mainstay-group-order";
 /// The label of a registry or broker that replaces [`crate::limits::MEMBER_ACK_TIMEOUT`].
-pub const GROUP_ACK_TIMEOUT_LABEL: &str = "mainstay-group-ack-timeout";
+pub(crate) const GROUP_ACK_TIMEOUT_LABEL: &str = "mainstay-group-ack-timeout";
 /// The label of a registry or broker that says whether its spools are partitioned over the data groups.
 pub const SPOOLS_LABEL: &str = "mainstay-spools";
 pub const PARTITIONED: &str = "partitioned";

@@ -71,7 +71,7 @@ impl Body {
 
     /// The same body, expiring no earlier than if it were published at `now`.
     #[must_use]
-    pub fn published_at(&self, now: ClusterTime) -> Self {
+    pub(crate) fn published_at(&self, now: ClusterTime) -> Self {
         let mut body = self.clone();
         if let Some(before) = self.expiry()
             && let after = Expiry::new(now, before.seconds)
@@ -109,12 +109,12 @@ impl Expiry {
         }
     }
 
-    pub fn is_over(self, now: ClusterTime) -> bool {
+    pub(crate) fn is_over(self, now: ClusterTime) -> bool {
         self.at <= now
     }
 
     /// Rounded to the nearest second, but 0 only once it is over: some receivers read 0 as "never".
-    pub fn seconds_left(self, now: ClusterTime) -> u32 {
+    pub(crate) fn seconds_left(self, now: ClusterTime) -> u32 {
         if self.is_over(now) {
             return 0;
         }
@@ -125,7 +125,7 @@ impl Expiry {
 
 impl<'a> BodyRef<'a> {
     /// The properties of a PUBLISH or a will that are not forwarded as they are.
-    pub const NOT_FORWARDED: u64 = PropertyId::MessageExpiry.bit()
+    pub(crate) const NOT_FORWARDED: u64 = PropertyId::MessageExpiry.bit()
         | PropertyId::TopicAlias.bit()
         | PropertyId::SubscriptionId.bit()
         | PropertyId::WillDelay.bit();

@@ -103,7 +103,7 @@ impl CloseReason {
 
     /// Whether the will is published when the connection ends for this reason. Not asked after a takeover or a fence:
     /// apply publishes those wills (`claim`, `sweep`).
-    pub fn publishes_will(self) -> bool {
+    pub(crate) fn publishes_will(self) -> bool {
         !matches!(self, Self::ClientDisconnect | Self::AuthRevoked)
     }
 }

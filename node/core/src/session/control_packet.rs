@@ -42,7 +42,7 @@ pub struct Acceptance<'a> {
 
 impl ControlPacket<'_> {
     #[inline]
-    pub fn kind(&self) -> Kind {
+    pub(crate) fn kind(&self) -> Kind {
         match self {
             Self::Accepted(_) | Self::Refused(..) => Kind::Connack,
             Self::Puback(_) => Kind::Puback,

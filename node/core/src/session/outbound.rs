@@ -51,7 +51,7 @@ struct Queue {
 
 /// What a pump did.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DeliveredCounts {
+pub(crate) struct DeliveredCounts {
     /// PUBLISHes that went into the write buffer, by QoS.
     pub published: [u64; 3],
     pub skipped: SkippedCounts,
@@ -71,7 +71,7 @@ const SCAN_BUDGET: usize = 1_000;
 
 /// All that is sent to one client, except the queue of a persistent session.
 #[derive(Debug)]
-pub struct Outbound {
+pub(crate) struct Outbound {
     pub writer: PacketWriter,
     /// `None` for most clients, since they read faster than messages come.
     queue: Option<Box<Queue>>,
@@ -80,7 +80,7 @@ pub struct Outbound {
 
 impl Outbound {
     /// `window`: how many messages the client may leave unacknowledged.
-    pub fn new(options: ConnectOptions, window: u16) -> Self {
+    pub(crate) fn new(options: ConnectOptions, window: u16) -> Self {
         Self {
             writer: PacketWriter::new(options),
             queue: None,
@@ -89,61 +89,61 @@ impl Outbound {
     }
 
     /// Whether nothing is to be written now.
-    pub fn is_flushed(&self) -> bool {
+    pub(crate) fn is_flushed(&self) -> bool {
         self.writer.is_empty()
     }
 
     /// Whether nothing is to be written, nor waits.
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.writer.is_empty() && self.waiting() == 0
     }
 
     /// Whether the client has acknowledged all that was sent to it.
-    pub fn is_acknowledged(&self) -> bool {
+    pub(crate) fn is_acknowledged(&self) -> bool {
         self.unacked.is_empty()
     }
 
     /// How many sent messages the client has not acknowledged.
-    pub fn inflight(&self) -> usize {
+    pub(crate) fn inflight(&self) -> usize {
         self.unacked.len()
     }
 
     /// See [`UnackedMessages::waited`].
-    pub fn waited_for_ack(&self, now: Moment) -> Duration {
+    pub(crate) fn waited_for_ack(&self, now: Moment) -> Duration {
         self.unacked.waited(now)
     }
 
     /// Whether the waiting messages can be sent only after acknowledgements. To be called right after a pump.
-    pub fn waits_for_acks(&self) -> bool {
+    pub(crate) fn waits_for_acks(&self) -> bool {
         self.is_flushed() && self.waiting() > 0 && !self.is_scanning()
     }
 
     /// What the client has not acknowledged.
-    pub fn unacked(&mut self) -> &mut UnackedMessages {
+    pub(crate) fn unacked(&mut self) -> &mut UnackedMessages {
         &mut self.unacked
     }
 
     /// Whether answers to its publishers have to wait; see [`Limits::soft_messages`].
     #[inline]
-    pub fn is_above_soft_bound(&self, limits: &Limits) -> bool {
+    pub(crate) fn is_above_soft_bound(&self, limits: &Limits) -> bool {
         let (messages, bytes) = self.load();
         messages > limits.soft_messages || bytes > limits.soft_bytes
     }
 
     /// Whether the client has to be closed; see [`Limits::hard_messages`].
     #[inline]
-    pub fn is_at_hard_bound(&self, limits: &Limits) -> bool {
+    pub(crate) fn is_at_hard_bound(&self, limits: &Limits) -> bool {
         let (messages, bytes) = self.load();
         messages >= limits.hard_messages || bytes >= limits.hard_bytes
     }
 
     /// Bytes that the client has not read.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.load().1
     }
 
     /// Messages above QoS 0 that the client has not acknowledged, sent or not. Looks through all that wait.
-    pub fn unacknowledged(&self) -> usize {
+    pub(crate) fn unacknowledged(&self) -> usize {
         let waiting = self.queue.iter().flat_map(|queue| &queue.waiting);
         let is_asked = |waiting: &&WaitingPacket| matches!(waiting, WaitingPacket::Packet { qos, .. } if *qos != QoS::AtMostOnce);
         self.unacked.len() + waiting.filter(is_asked).count()
@@ -151,7 +151,7 @@ impl Outbound {
 
     /// Adds a message. `shared_head` is a copy of the head that all receivers share for which the message waits.
     #[inline]
-    pub fn send(
+    pub(crate) fn send(
         &mut self,
         packet: &EncodedPublish<'_>,
         shared_head: &mut Option<Bytes>,
@@ -200,18 +200,18 @@ impl Outbound {
 
     /// Whether the connection has had a shared subscription.
     #[inline]
-    pub fn has_groups(&self) -> bool {
+    pub(crate) fn has_groups(&self) -> bool {
         self.unacked.has_groups
     }
 
     /// For [`QueueDelivery::pump`].
-    pub fn writer_and_unacked(&mut self) -> (&mut PacketWriter, &UnackedMessages) {
+    pub(crate) fn writer_and_unacked(&mut self) -> (&mut PacketWriter, &UnackedMessages) {
         (&mut self.writer, &self.unacked)
     }
 
     /// Whether [`Self::write_shared`] can write now. `queue` is that of a persistent session.
     #[inline]
-    pub fn prepare_shared(&mut self, qos: QoS, queue: Option<&QueueDelivery>) -> bool {
+    pub(crate) fn prepare_shared(&mut self, qos: QoS, queue: Option<&QueueDelivery>) -> bool {
         self.writer.len() < PUMP_BYTES
             && match queue {
                 _ if qos == QoS::AtMostOnce => true,
@@ -225,7 +225,7 @@ impl Outbound {
 
     /// Writes a message of a group, and returns its identifier if it has one. `None` if it exceeds the client's Maximum Packet
     /// Size. `large` is its payload, if that is too large to be copied.
-    pub fn write_shared(
+    pub(crate) fn write_shared(
         &mut self,
         message: &OutgoingPublish<'_>,
         large: &Bytes,
@@ -241,7 +241,7 @@ impl Outbound {
     }
 
     /// Adds the retained messages for a subscription.
-    pub fn send_retained(&mut self, cursor: Cursor) {
+    pub(crate) fn send_retained(&mut self, cursor: Cursor) {
         let values = WaitingPacket::Retained(Box::new(cursor));
         self.queue().waiting.push_back(values);
     }
@@ -263,7 +263,7 @@ impl Outbound {
     }
 
     /// Stops sending the retained messages of a subscription that has ended or was replaced.
-    pub fn stop_retained(&mut self, subscription: u32) {
+    pub(crate) fn stop_retained(&mut self, subscription: u32) {
         if let Some(queue) = &mut self.queue {
             queue.waiting.retain(|waiting| match waiting {
                 WaitingPacket::Retained(cursor) => cursor.subscription != subscription,
@@ -273,13 +273,13 @@ impl Outbound {
     }
 
     /// Whether the last pump stopped at its scan budget, and has to be called again.
-    pub fn is_scanning(&self) -> bool {
+    pub(crate) fn is_scanning(&self) -> bool {
         self.queue.as_ref().is_some_and(|queue| queue.is_scanning)
     }
 
     /// Moves waiting messages into the write buffer, as far as that and the send window have room. `catalog` is needed
     /// for aliases; `permissions` are those of a user whose deliveries are checked.
-    pub fn pump(
+    pub(crate) fn pump(
         &mut self,
         (catalog, permissions): (Option<&Catalog>, Option<&Permissions>),
         time: ClusterTime,
@@ -319,7 +319,7 @@ impl Outbound {
     }
 
     /// Drops the waiting messages, and returns how many they were.
-    pub fn clear_queue(&mut self) -> u64 {
+    pub(crate) fn clear_queue(&mut self) -> u64 {
         let queue = self.queue.take();
         queue
             .iter()
@@ -329,7 +329,7 @@ impl Outbound {
     }
 
     /// Drops the waiting messages for whose topic name `is_dropped` holds, and returns how many they were.
-    pub fn drop_waiting(&mut self, is_dropped: impl Fn(&str) -> bool) -> u64 {
+    pub(crate) fn drop_waiting(&mut self, is_dropped: impl Fn(&str) -> bool) -> u64 {
         let Some(queue) = &mut self.queue else {
             return 0;
         };
@@ -348,7 +348,7 @@ impl Outbound {
 
     /// How many packets and views wait.
     #[inline]
-    pub fn waiting(&self) -> usize {
+    pub(crate) fn waiting(&self) -> usize {
         self.queue.as_ref().map_or(0, |queue| queue.waiting.len())
     }
 

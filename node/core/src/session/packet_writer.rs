@@ -21,7 +21,7 @@ const ALIAS_BYTES: usize = 3 + 2;
 
 /// A message as one or more subscribers get it.
 #[derive(Clone, Copy, Debug)]
-pub struct OutgoingPublish<'a> {
+pub(crate) struct OutgoingPublish<'a> {
     /// The parts of its name.
     pub topic: [&'a str; 2],
     pub body: BodyRef<'a>,
@@ -34,7 +34,12 @@ pub struct OutgoingPublish<'a> {
 impl OutgoingPublish<'_> {
     /// Appends the packet, without the payload if that is above [`COPY_BYTES`]. Returns where in the packet its identifier is.
     #[inline]
-    pub fn encode(&self, is_mqtt5: bool, packet_id: Option<PacketId>, out: &mut Vec<u8>) -> usize {
+    pub(crate) fn encode(
+        &self,
+        is_mqtt5: bool,
+        packet_id: Option<PacketId>,
+        out: &mut Vec<u8>,
+    ) -> usize {
         let head = PublishHead {
             dup: self.dup,
             qos: self.qos,
@@ -81,14 +86,14 @@ impl EncodedPublish<'_> {
 
 /// Messages that were not sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SkippedCounts {
+pub(crate) struct SkippedCounts {
     pub expired: u64,
     pub too_large: u64,
     pub unreadable: u64,
 }
 
 #[derive(Debug, Default)]
-pub struct PacketWriter {
+pub(crate) struct PacketWriter {
     out: OutBuf,
     /// `None` for a plain client of MQTT 3.1.1, which pays nothing for the others.
     negotiated: Option<Box<Negotiated>>,
@@ -96,7 +101,7 @@ pub struct PacketWriter {
 
 /// The state of a connection that is not plain MQTT 3.1.1.
 #[derive(Debug, Default)]
-pub struct Negotiated {
+pub(crate) struct Negotiated {
     pub options: ConnectOptions,
     /// The Server Keep Alive, if the client's own was overridden.
     pub keep_alive: Option<u16>,
@@ -115,7 +120,7 @@ pub struct Negotiated {
 }
 
 impl PacketWriter {
-    pub fn new(options: ConnectOptions) -> Self {
+    pub(crate) fn new(options: ConnectOptions) -> Self {
         let is_plain = options == ConnectOptions::default();
         Self {
             out: OutBuf::default(),
@@ -129,20 +134,20 @@ impl PacketWriter {
     }
 
     #[inline]
-    pub fn options(&self) -> Option<&ConnectOptions> {
+    pub(crate) fn options(&self) -> Option<&ConnectOptions> {
         self.negotiated
             .as_ref()
             .map(|negotiated| &negotiated.options)
     }
 
     #[inline]
-    pub fn is_mqtt5(&self) -> bool {
+    pub(crate) fn is_mqtt5(&self) -> bool {
         self.options().is_some_and(ConnectOptions::is_mqtt5)
     }
 
     /// `None` before MQTT 5.
     #[inline]
-    pub fn mqtt5(&mut self) -> Option<&mut Negotiated> {
+    pub(crate) fn mqtt5(&mut self) -> Option<&mut Negotiated> {
         self.negotiated
             .as_deref_mut()
             .filter(|negotiated| negotiated.options.is_mqtt5())
@@ -150,18 +155,18 @@ impl PacketWriter {
 
     /// Bytes to be written.
     #[inline]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.out.len()
     }
 
     #[inline]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.out.is_empty()
     }
 
     /// The buffer, for the driver to write.
     #[inline]
-    pub fn output(&mut self) -> &mut OutBuf {
+    pub(crate) fn output(&mut self) -> &mut OutBuf {
         if let Some(negotiated) = &mut self.negotiated {
             negotiated.is_untouched &= self.out.is_empty();
         }
@@ -170,7 +175,7 @@ impl PacketWriter {
 
     /// The driver has written some of the buffer.
     #[inline]
-    pub fn handle_flushed(&mut self) {
+    pub(crate) fn handle_flushed(&mut self) {
         if let Some(negotiated) = &mut self.negotiated {
             negotiated.is_untouched = self.out.is_empty();
         }
@@ -178,12 +183,12 @@ impl PacketWriter {
 
     /// Gives the buffer's memory back if it is empty.
     #[inline]
-    pub fn release(&mut self, pool: &mut Pool) {
+    pub(crate) fn release(&mut self, pool: &mut Pool) {
         self.out.release(pool);
     }
 
     /// Forgets what was to be written.
-    pub fn discard(&mut self, pool: &mut Pool) {
+    pub(crate) fn discard(&mut self, pool: &mut Pool) {
         if let Some(negotiated) = &mut self.negotiated {
             negotiated.is_cut |= !negotiated.is_untouched && !self.out.is_empty();
         }
@@ -198,12 +203,12 @@ impl PacketWriter {
     }
 
     /// Whether the client can be sent a DISCONNECT.
-    pub fn can_disconnect(&mut self) -> bool {
+    pub(crate) fn can_disconnect(&mut self) -> bool {
         self.mqtt5().is_some_and(|mqtt5| !mqtt5.is_cut)
     }
 
     #[inline]
-    pub fn write(&mut self, pool: &mut Pool, packet: &ControlPacket<'_>) {
+    pub(crate) fn write(&mut self, pool: &mut Pool, packet: &ControlPacket<'_>) {
         let options = self
             .negotiated
             .as_ref()
@@ -214,7 +219,7 @@ impl PacketWriter {
 
     /// It is the same in all versions, and shorter than the CONNACK that the client has accepted.
     #[inline]
-    pub fn write_puback(&mut self, pool: &mut Pool, id: PacketId) {
+    pub(crate) fn write_puback(&mut self, pool: &mut Pool, id: PacketId) {
         self.out
             .append(pool, |buffer| codec::encode_puback(buffer, id));
     }

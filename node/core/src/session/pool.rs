@@ -22,7 +22,7 @@ impl Pool {
     }
 
     /// Keeps a buffer that is no longer used, or frees it.
-    pub fn put(&mut self, mut buffer: Vec<u8>) {
+    pub(crate) fn put(&mut self, mut buffer: Vec<u8>) {
         let bytes = buffer.capacity();
         if bytes == 0 || bytes > BUFFER_BYTES || self.bytes + bytes > POOL_BYTES {
             return;

@@ -34,7 +34,7 @@ const LAST_ID_BESIDE_GROUPS: u16 = 24_576;
 /// - `sent` are positions in order, all below `next`, within the window of the queue.
 /// - A position leaves `sent` only when the log has consumed it.
 #[derive(Debug)]
-pub struct QueueDelivery {
+pub(crate) struct QueueDelivery {
     /// The newest state of the queue; `None` while there is nothing left to send.
     backlog: Option<Box<Backlog>>,
     /// Whether the client was told that there is a session [MQTT-3.2.2-2].
@@ -96,7 +96,7 @@ pub struct QueueDelivery {
 
 /// What [`QueueDelivery::pump`] has written: messages by QoS, and PUBRELs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SentCounts {
+pub(crate) struct SentCounts {
     pub published: [u64; 3],
     pub released: u64,
     /// PUBRELs for messages that an earlier connection had sent.
@@ -106,7 +106,7 @@ pub struct SentCounts {
 
 impl QueueDelivery {
     /// Begins with a queue as its new connection finds it.
-    pub fn new(
+    pub(crate) fn new(
         mut backlog: Backlog,
         session_present: bool,
         window: u16,
@@ -149,12 +149,12 @@ impl QueueDelivery {
     }
 
     /// Below this position messages were sent, by this connection or an earlier one.
-    pub fn sent_below(&self) -> u64 {
+    pub(crate) fn sent_below(&self) -> u64 {
         self.next.max(self.sent_before)
     }
 
     /// How many messages the client has not acknowledged.
-    pub fn unacked(&self) -> usize {
+    pub(crate) fn unacked(&self) -> usize {
         self.sent.unacked()
     }
 
@@ -170,38 +170,38 @@ impl QueueDelivery {
     }
 
     /// Whether the queue has no room for more.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.is_full
     }
 
     /// Whether the last [`Self::pump`] left anything to send.
-    pub fn has_unsent(&self) -> bool {
+    pub(crate) fn has_unsent(&self) -> bool {
         self.backlog.is_some()
     }
 
     /// Whether the client has acknowledged all that there is.
-    pub fn is_drained(&self) -> bool {
+    pub(crate) fn is_drained(&self) -> bool {
         self.backlog.is_none() && self.sent.is_empty()
     }
 
     /// As [`Self::is_drained`], but acknowledgements may still be deferred.
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.is_drained() || self.is_deferred && !self.has_unsent() && self.unacked() == 0
     }
 
     /// A SUBSCRIBE goes to the log: no messages of it may be sent before its SUBACK.
-    pub fn hold_new(&mut self) {
+    pub(crate) fn hold_new(&mut self) {
         self.held_from.get_or_insert(self.seen);
     }
 
     /// Every SUBSCRIBE has its SUBACK.
-    pub fn release_new(&mut self) {
+    pub(crate) fn release_new(&mut self) {
         self.held_from = None;
     }
 
     /// Takes a newer state of the queue. Returns whether the client has to be closed, since it let its queue fill up. A
     /// client that came back to a full queue may empty it first.
-    pub fn handle_backlog(&mut self, mut backlog: Backlog) -> bool {
+    pub(crate) fn handle_backlog(&mut self, mut backlog: Backlog) -> bool {
         self.filters = backlog.filters.take();
         self.answered = backlog.answered;
         self.is_short = backlog.is_short;
@@ -230,7 +230,7 @@ impl QueueDelivery {
     }
 
     /// A SUBSCRIBE or UNSUBSCRIBE goes to the log.
-    pub fn count_change(&mut self) {
+    pub(crate) fn count_change(&mut self) {
         self.changes += 1;
     }
 
@@ -240,7 +240,7 @@ impl QueueDelivery {
     }
 
     /// Whether the log has changes of subscriptions that this connection does not know to be applied.
-    pub fn is_behind(&self) -> bool {
+    pub(crate) fn is_behind(&self) -> bool {
         self.answered < self.changes
     }
 
@@ -251,7 +251,7 @@ impl QueueDelivery {
     /// `best` is the QoS by the present subscriptions of the shard; `is_changing` says that the log may have others.
     /// `name` is the canonical topic, or its name by an alias.
     #[inline]
-    pub fn qos_when_published(
+    pub(crate) fn qos_when_published(
         &self,
         best: QoS,
         is_changing: bool,
@@ -278,14 +278,14 @@ impl QueueDelivery {
     }
 
     /// The client acknowledged a message at QoS 1; whether one waited for that.
-    pub fn handle_puback(&mut self, id: PacketId) -> bool {
+    pub(crate) fn handle_puback(&mut self, id: PacketId) -> bool {
         self.step(id, DeliveryStep::Puback, DeliveryStep::Nothing)
             .is_some()
     }
 
     /// The client has received a message at QoS 2. `false` if no message waited for that: the PUBREL may then leave at
     /// once.
-    pub fn handle_pubrec(&mut self, id: PacketId) -> bool {
+    pub(crate) fn handle_pubrec(&mut self, id: PacketId) -> bool {
         if self.planted.has(SessionBug::PubrelBeforeLog) {
             let position = self.step(id, DeliveryStep::Pubrec, DeliveryStep::Pubcomp);
             self.received.extend(position);
@@ -305,7 +305,7 @@ impl QueueDelivery {
     }
 
     /// The client has refused a message at QoS 2, which ends its delivery [MQTT-4.4.0-2]; whether one waited for a PUBREC.
-    pub fn handle_refusal(&mut self, id: PacketId) -> bool {
+    pub(crate) fn handle_refusal(&mut self, id: PacketId) -> bool {
         // Reported at once: a refused message must not be resent.
         self.is_urgent = true;
         self.step(id, DeliveryStep::Pubrec, DeliveryStep::Nothing)
@@ -313,13 +313,13 @@ impl QueueDelivery {
     }
 
     /// The client is done with a message of QoS 2; whether one waited for that.
-    pub fn handle_pubcomp(&mut self, id: PacketId) -> bool {
+    pub(crate) fn handle_pubcomp(&mut self, id: PacketId) -> bool {
         self.step(id, DeliveryStep::Pubcomp, DeliveryStep::Nothing)
             .is_some()
     }
 
     /// Whether the next update is a `Consume` or `Forget` for which neither the client nor a publisher waits.
-    pub fn may_defer_update(&self) -> bool {
+    pub(crate) fn may_defer_update(&self) -> bool {
         self.is_short
             && self.received.is_empty()
             && !self.is_urgent
@@ -335,7 +335,7 @@ impl QueueDelivery {
 
     /// The next update for the log, if there is one. Only one of each kind is sent at a time, so that
     /// neither a fast client nor a slow log causes many.
-    pub fn poll_update(&mut self) -> Option<SessionUpdate> {
+    pub(crate) fn poll_update(&mut self) -> Option<SessionUpdate> {
         if !self.received.is_empty() && self.receive_requested.is_none() {
             return self.poll_last_update();
         }
@@ -348,7 +348,7 @@ impl QueueDelivery {
     }
 
     /// As [`Self::poll_update`], but does not wait for an earlier `Consume`, since the connection ends.
-    pub fn poll_last_update(&mut self) -> Option<SessionUpdate> {
+    pub(crate) fn poll_last_update(&mut self) -> Option<SessionUpdate> {
         if !self.received.is_empty() {
             self.receive_requested = self.received.last().copied();
             return Some(SessionUpdate::Receive(std::mem::take(&mut self.received)));
@@ -386,14 +386,14 @@ impl QueueDelivery {
 
     /// The positions that the client has acknowledged although one before them is unacknowledged. The connection ends,
     /// and the log has to be told.
-    pub fn acked_behind_unacked(&self) -> Vec<u64> {
+    pub(crate) fn acked_behind_unacked(&self) -> Vec<u64> {
         self.sent.acked_behind_unacked()
     }
 
     /// Writes as many messages as the send window and the buffer allow. `live` are the subscriptions that have their
     /// SUBACK. `shared` are the messages of groups, which count towards the window too. `is_readable` is
     /// asked with the canonical topic of each message, or its name by an alias.
-    pub fn pump(
+    pub(crate) fn pump(
         &mut self,
         (writer, shared): (&mut PacketWriter, &UnackedMessages),
         pool: &mut Pool,
@@ -556,7 +556,7 @@ impl QueueDelivery {
     }
 
     /// The messages whose contents are to be read back, if the last pump missed one.
-    pub fn poll_fetch(&mut self) -> Option<MissingContents> {
+    pub(crate) fn poll_fetch(&mut self) -> Option<MissingContents> {
         let backlog = self.backlog.as_ref()?;
         let mut next = self.next;
         let ahead = std::iter::from_fn(|| {
@@ -575,7 +575,7 @@ impl QueueDelivery {
     }
 
     /// The contents were read back.
-    pub fn handle_fetched(&mut self, contents: Contents) {
+    pub(crate) fn handle_fetched(&mut self, contents: Contents) {
         self.fetched.handle(contents);
     }
 

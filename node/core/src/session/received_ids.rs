@@ -14,7 +14,7 @@ const WORDS: usize = 4;
 /// same way. That breaks clients which publish without a window of their own, and saves nothing here. Only MQTT 5 clients are
 /// held to a number, because they were told it.
 #[derive(Debug, Default)]
-pub struct ReceivedIds(ThinVec<Page>);
+pub(crate) struct ReceivedIds(ThinVec<Page>);
 
 /// Identifiers with the same upper byte; never without one.
 #[derive(Debug)]
@@ -25,18 +25,18 @@ struct Page {
 
 impl ReceivedIds {
     /// Whether an identifier is kept.
-    pub fn contains(&self, id: PacketId) -> bool {
+    pub(crate) fn contains(&self, id: PacketId) -> bool {
         let (upper, word, bit) = place(id);
         let mut pages = self.0.iter();
         pages.any(|page| page.upper == upper && page.bits[word] & bit != 0)
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         let words = self.0.iter().flat_map(|page| page.bits);
         words.map(|word| word.count_ones() as usize).sum()
     }
 
-    pub fn insert(&mut self, id: PacketId) {
+    pub(crate) fn insert(&mut self, id: PacketId) {
         let (upper, word, bit) = place(id);
         if let Some(page) = self.0.iter_mut().find(|page| page.upper == upper) {
             page.bits[word] |= bit;
@@ -48,7 +48,7 @@ impl ReceivedIds {
     }
 
     /// Forgets an identifier, if it is kept.
-    pub fn remove(&mut self, id: PacketId) {
+    pub(crate) fn remove(&mut self, id: PacketId) {
         let (upper, word, bit) = place(id);
         let Some(at) = self.0.iter().position(|page| page.upper == upper) else {
             return;

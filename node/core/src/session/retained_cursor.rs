@@ -19,7 +19,7 @@ use crate::{
 
 /// How far the retained messages of one filter were sent.
 #[derive(Debug)]
-pub struct Cursor {
+pub(crate) struct Cursor {
     /// The subscription's number in its session.
     pub subscription: u32,
     /// Its Subscription Identifier.
@@ -42,7 +42,7 @@ pub struct Cursor {
 
 /// The aliases by which topics are named.
 #[derive(Debug)]
-pub struct FilterAliases {
+pub(crate) struct FilterAliases {
     /// The filter as it was asked.
     pub asked: TopicFilter,
     /// The alias whose values are being read, and what it stands for.
@@ -53,7 +53,7 @@ pub struct FilterAliases {
 
 impl FilterAliases {
     /// Before the first alias.
-    pub fn new(asked: TopicFilter) -> Self {
+    pub(crate) fn new(asked: TopicFilter) -> Self {
         Self {
             asked,
             alias: None,

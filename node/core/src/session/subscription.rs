@@ -12,7 +12,7 @@ use crate::{
 
 /// One canonical filter of a subscription.
 #[derive(Debug)]
-pub struct RoutedFilter {
+pub(crate) struct RoutedFilter {
     pub filter: TopicFilter,
     /// Its place in the shard's table; none if it is wanted for the sake of aliases only.
     pub handle: Option<Handle>,
@@ -20,7 +20,7 @@ pub struct RoutedFilter {
 
 /// A subscription that is live.
 #[derive(Debug)]
-pub struct Subscription {
+pub(crate) struct Subscription {
     /// The filter as it was asked; the same again replaces it [MQTT-3.8.4-3].
     pub asked: TopicFilter,
     /// How it names topics.
@@ -36,7 +36,7 @@ pub struct Subscription {
 
 impl Subscription {
     /// Whether it takes a message that a queue names so.
-    pub fn takes(&self, form: TopicForm, name: &str) -> bool {
+    pub(crate) fn takes(&self, form: TopicForm, name: &str) -> bool {
         if form == TopicForm::Alias {
             return self.aliases.is_some() && self.asked.matches(name);
         }
@@ -47,7 +47,7 @@ impl Subscription {
 
 /// A filter of a SUBSCRIBE that waits for its barrier.
 #[derive(Debug)]
-pub struct PendingFilter {
+pub(crate) struct PendingFilter {
     /// The filter as it was asked.
     pub asked: TopicFilter,
     /// How it names topics.
@@ -72,14 +72,14 @@ pub struct PendingFilter {
 
 impl PendingFilter {
     /// Every filter that is asked of control for it, in the order in which the views come.
-    pub fn interest(&self) -> impl Iterator<Item = &TopicFilter> {
+    pub(crate) fn interest(&self) -> impl Iterator<Item = &TopicFilter> {
         self.canonical.iter().chain(&self.aliased)
     }
 }
 
 /// A SUBSCRIBE that waits for its barrier; nothing of it is sent before its SUBACK.
 #[derive(Debug)]
-pub struct UnansweredSubscribe {
+pub(crate) struct UnansweredSubscribe {
     /// Its request to control.
     pub request: u64,
     /// The packet identifier, repeated by the SUBACK [MQTT-3.8.4-2]; none where a persistent session is taken up, which

@@ -7,7 +7,7 @@ use std::ops::{Deref, DerefMut};
 
 /// A list that holds memory only while it is not empty.
 #[derive(Debug)]
-pub struct ThinVec<T>(thin_vec::ThinVec<T>);
+pub(crate) struct ThinVec<T>(thin_vec::ThinVec<T>);
 
 impl<T> Default for ThinVec<T> {
     fn default() -> Self {
@@ -16,7 +16,7 @@ impl<T> Default for ThinVec<T> {
 }
 
 impl<T> ThinVec<T> {
-    pub fn push(&mut self, element: T) {
+    pub(crate) fn push(&mut self, element: T) {
         // Most have one element.
         if self.0.len() == self.0.capacity() {
             self.0.reserve_exact(self.0.len().max(1));
@@ -25,7 +25,7 @@ impl<T> ThinVec<T> {
     }
 
     /// Takes the element at a place out; `None` if there is none.
-    pub fn remove(&mut self, at: usize) -> Option<T> {
+    pub(crate) fn remove(&mut self, at: usize) -> Option<T> {
         let element = (at < self.0.len()).then(|| self.0.remove(at));
         if self.0.is_empty() {
             *self = Self::default();
@@ -34,7 +34,7 @@ impl<T> ThinVec<T> {
     }
 
     /// Takes all elements out.
-    pub fn take(&mut self) -> Vec<T> {
+    pub(crate) fn take(&mut self) -> Vec<T> {
         std::mem::take(&mut self.0).into()
     }
 }

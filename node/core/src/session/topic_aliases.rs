@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 /// Topics by alias minus one; at most [`crate::limits::TOPIC_ALIASES`].
 #[derive(Debug, Default)]
-pub struct TopicAliases(Vec<Option<Arc<str>>>);
+pub(crate) struct TopicAliases(Vec<Option<Arc<str>>>);
 
 impl TopicAliases {
-    pub fn get(&self, alias: u16) -> Option<&Arc<str>> {
+    pub(crate) fn get(&self, alias: u16) -> Option<&Arc<str>> {
         self.0.get(usize::from(alias.checked_sub(1)?))?.as_ref()
     }
 
     /// Maps an alias to a topic, or to none.
-    pub fn set(&mut self, alias: u16, topic: Option<&str>) {
+    pub(crate) fn set(&mut self, alias: u16, topic: Option<&str>) {
         let Some(at) = usize::from(alias).checked_sub(1) else {
             return;
         };

@@ -17,7 +17,7 @@ pub(super) const FIRST_GROUP_ID: u16 = 32_769;
 
 /// What a message waits for before its identifier is free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AwaitedAck {
+pub(crate) enum AwaitedAck {
     /// It was sent at QoS 1.
     Puback,
     /// It was sent at QoS 2.
@@ -70,19 +70,19 @@ impl UnackedMessages {
 
     /// Starts the wait for an acknowledgement, unless one is running.
     #[inline]
-    pub fn start_waiting(&mut self, now: Moment) {
+    pub(crate) fn start_waiting(&mut self, now: Moment) {
         if self.waiting_since == 0 {
             self.restart_waiting(now);
         }
     }
 
     #[inline]
-    pub fn restart_waiting(&mut self, now: Moment) {
+    pub(crate) fn restart_waiting(&mut self, now: Moment) {
         self.waiting_since = if self.sent.is_empty() { 0 } else { second(now) };
     }
 
     /// How long the client has had messages and acknowledged none, in whole seconds. It starts over after 18 hours.
-    pub fn waited(&self, now: Moment) -> Duration {
+    pub(crate) fn waited(&self, now: Moment) -> Duration {
         if self.waiting_since == 0 || self.sent.is_empty() {
             return Duration::ZERO;
         }
@@ -99,23 +99,23 @@ impl UnackedMessages {
     }
 
     /// How many are in use.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.sent.len()
     }
 
     /// Whether none is in use.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.sent.is_empty()
     }
 
     /// Whether the client has acknowledged any message of this connection.
-    pub fn has_acknowledged(&self) -> bool {
+    pub(crate) fn has_acknowledged(&self) -> bool {
         self.has_any
     }
 
     /// Whether another message may be sent.
     #[inline]
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.sent.len() < usize::from(self.window)
     }
 
@@ -157,7 +157,7 @@ impl UnackedMessages {
     }
 
     /// The connection joins a group.
-    pub fn share_with_groups(&mut self, epoch: Epoch) {
+    pub(crate) fn share_with_groups(&mut self, epoch: Epoch) {
         if !std::mem::replace(&mut self.has_groups, true) && self.sent.is_empty() {
             self.vary_ids(epoch);
         }
@@ -192,7 +192,7 @@ impl UnackedMessages {
     }
 
     /// The client has a message of QoS 2; whether that was news.
-    pub fn handle_pubrec(&mut self, id: PacketId) -> bool {
+    pub(crate) fn handle_pubrec(&mut self, id: PacketId) -> bool {
         let Some(at) = self.position(id, AwaitedAck::Pubrec) else {
             return false;
         };
@@ -203,7 +203,7 @@ impl UnackedMessages {
 
     /// Whether a message has this identifier.
     #[inline]
-    pub fn contains(&self, id: PacketId) -> bool {
+    pub(crate) fn contains(&self, id: PacketId) -> bool {
         // They are in the order of the count.
         self.sent.front().is_some_and(|oldest| {
             let steps = |id| oldest.id.steps_to(id);
@@ -215,7 +215,7 @@ impl UnackedMessages {
     }
 
     /// The last acknowledgement of a message came, a PUBACK, a PUBCOMP or a PUBREC that refuses it; whether one waited for it.
-    pub fn handle_last(&mut self, id: PacketId, awaits: AwaitedAck) -> bool {
+    pub(crate) fn handle_last(&mut self, id: PacketId, awaits: AwaitedAck) -> bool {
         let Some(at) = self.position(id, awaits) else {
             return false;
         };

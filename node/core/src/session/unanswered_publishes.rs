@@ -14,7 +14,7 @@ const KEEP: usize = 64;
 
 /// What has to happen before a message can be answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PublishWait {
+pub(crate) enum PublishWait {
     /// The answers to earlier messages.
     EarlierAnswers,
     /// All receiving sessions must have it in their queues. The number is the shard's.
@@ -25,7 +25,7 @@ pub enum PublishWait {
 
 /// What a publish is answered with [MQTT-3.3.4-1].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reply {
+pub(crate) enum Reply {
     /// QoS 0, which is here only while it is being stored.
     None,
     /// QoS 1.
@@ -39,7 +39,7 @@ pub enum Reply {
 impl Reply {
     /// The answer to a publish.
     #[inline]
-    pub fn to(qos: QoS, packet_id: Option<PacketId>) -> Self {
+    pub(crate) fn to(qos: QoS, packet_id: Option<PacketId>) -> Self {
         match (packet_id, qos) {
             (None, _) => Self::None,
             (Some(id), QoS::ExactlyOnce) => Self::Pubrec(id, 1),
@@ -49,7 +49,7 @@ impl Reply {
 
     /// The same answer with a failure code.
     #[must_use]
-    pub fn refused(self, why: PublishRefusal) -> Self {
+    pub(crate) fn refused(self, why: PublishRefusal) -> Self {
         match self {
             Self::Puback(id) => Self::Refused(Kind::Puback, id, why),
             Self::Pubrec(id, _) => Self::Refused(Kind::Pubrec, id, why),
@@ -89,7 +89,7 @@ struct Entry {
 /// The unanswered publishes of a client. Answers leave in the order of the PUBLISHes [MQTT-4.6.0-2] [MQTT-4.6.0-3], so
 /// a later one that is done waits for the earlier. The shard bounds them by `max_inbound_inflight`.
 #[derive(Debug, Default)]
-pub struct UnansweredPublishes {
+pub(crate) struct UnansweredPublishes {
     waiting: VecDeque<Entry>,
     /// The number of the front entry.
     first: u32,
@@ -99,32 +99,32 @@ pub struct UnansweredPublishes {
 
 impl UnansweredPublishes {
     /// How many have no answer.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.waiting.len()
     }
 
     /// Whether every publish is answered.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
     /// The number that the next one gets.
-    pub fn next_number(&self) -> u32 {
+    pub(crate) fn next_number(&self) -> u32 {
         self.first.wrapping_add(self.waiting.len() as u32)
     }
 
     /// Whether a publish at QoS 2 came before and is not released: it is answered again, and goes nowhere.
-    pub fn is_repeated(&self, id: PacketId) -> bool {
+    pub(crate) fn is_repeated(&self, id: PacketId) -> bool {
         self.received.contains(id)
     }
 
     /// How many publishes at QoS 2 are not released.
-    pub fn unreleased(&self) -> usize {
+    pub(crate) fn unreleased(&self) -> usize {
         self.received.count()
     }
 
     /// Turns the answer to the publish of this number into a refusal, which also frees its identifier [MQTT-4.3.3-9].
-    pub fn refuse(&mut self, number: u32, why: PublishRefusal) {
+    pub(crate) fn refuse(&mut self, number: u32, why: PublishRefusal) {
         let at = number.wrapping_sub(self.first) as usize;
         if let Some(entry) = self.waiting.get_mut(at) {
             if let Reply::Pubrec(id, _) = entry.reply {
@@ -136,7 +136,7 @@ impl UnansweredPublishes {
 
     /// Answers a repeated publish together with the first one, if that has no answer yet; whether it has none. Behind
     /// the others that wait it could come after the PUBCOMP, and be taken for the answer to the identifier's next use.
-    pub fn repeat(&mut self, id: PacketId) -> bool {
+    pub(crate) fn repeat(&mut self, id: PacketId) -> bool {
         let first = self
             .waiting
             .iter_mut()
@@ -150,7 +150,7 @@ impl UnansweredPublishes {
     }
 
     /// Adds a publish under [`Self::next_number`].
-    pub fn push(&mut self, reply: Reply, state: PublishWait) {
+    pub(crate) fn push(&mut self, reply: Reply, state: PublishWait) {
         if let Reply::Pubrec(id, _) = reply {
             self.received.insert(id);
         }
@@ -158,19 +158,19 @@ impl UnansweredPublishes {
     }
 
     /// The client will not repeat this publish any more.
-    pub fn release(&mut self, id: PacketId) {
+    pub(crate) fn release(&mut self, id: PacketId) {
         self.received.remove(id);
     }
 
     /// Whether the client waits for no answer to the publish of this number.
-    pub fn needs_no_answer(&self, number: u32) -> bool {
+    pub(crate) fn needs_no_answer(&self, number: u32) -> bool {
         let at = number.wrapping_sub(self.first) as usize;
         let entry = self.waiting.get(at);
         entry.is_some_and(|entry| entry.reply == Reply::None)
     }
 
     /// The publish of this number waits for nothing but those before it.
-    pub fn complete(&mut self, number: u32) {
+    pub(crate) fn complete(&mut self, number: u32) {
         let at = number.wrapping_sub(self.first) as usize;
         if let Some(entry) = self.waiting.get_mut(at) {
             entry.state = PublishWait::EarlierAnswers;
@@ -183,7 +183,7 @@ impl UnansweredPublishes {
     }
 
     /// Takes the oldest publish out if its answer is due.
-    pub fn pop(&mut self) -> Option<Reply> {
+    pub(crate) fn pop(&mut self) -> Option<Reply> {
         if self.waiting.front()?.state != PublishWait::EarlierAnswers {
             return None;
         }
@@ -196,7 +196,7 @@ impl UnansweredPublishes {
     }
 
     /// Forgets all, and says what each waited for.
-    pub fn clear(&mut self) -> impl Iterator<Item = PublishWait> {
+    pub(crate) fn clear(&mut self) -> impl Iterator<Item = PublishWait> {
         self.received = ReceivedIds::default();
         self.first = self.next_number();
         std::mem::take(&mut self.waiting)

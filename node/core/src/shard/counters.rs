@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Types of packets; the index is the number of section 2.2.1, 0 and 15 stay zero.
-pub const KINDS: usize = 16;
+pub(crate) const KINDS: usize = 16;
 
 /// Counts since the driver last added them to its metrics, and gauges, which stay.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -63,7 +63,8 @@ pub struct SpaceCounts {
 
 impl Counters {
     /// How many connections were closed for a reason.
-    pub fn closed_for(&self, why: CloseReason) -> u64 {
+    #[cfg(test)]
+    pub(crate) fn closed_for(&self, why: CloseReason) -> u64 {
         CloseReason::ALL
             .iter()
             .position(|all| *all == why)

@@ -144,7 +144,7 @@ pub use client_activity::ClientActivity;
 pub use close_reasons::connect_refusal;
 pub use cluster_view::Origin;
 pub use connection_status::ConnectionStatus;
-pub use counters::{Counters, KINDS, SpaceCounts};
+pub use counters::{Counters, SpaceCounts};
 pub use inbound::InboundAction;
 pub use login::{Login, LoginWill};
 pub use outbox::{Fetch, Outbox, OutgoingBatch};

@@ -33,7 +33,7 @@ impl OutgoingBatch {
     }
 
     /// Empties it and keeps its memory.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.batch.clear();
         self.taken.clear();
     }

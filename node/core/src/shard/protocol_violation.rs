@@ -64,7 +64,7 @@ impl ProtocolViolation {
     }
 
     /// What an MQTT 5 client is told.
-    pub fn reason_code(&self) -> ReasonCode {
+    pub(crate) fn reason_code(&self) -> ReasonCode {
         match self {
             Self::Packet(error) => error.reason_code(),
             Self::Topic(topic::Error::TooLong { .. }) => ReasonCode::TOPIC_NAME_INVALID,

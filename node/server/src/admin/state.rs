@@ -36,7 +36,7 @@ impl ProbeState {
     }
 
     /// Whether the node drains: it is unready then.
-    pub fn set_draining(&self, draining: bool) {
+    pub(crate) fn set_draining(&self, draining: bool) {
         self.draining.store(draining, Ordering::Relaxed);
     }
 
@@ -67,7 +67,7 @@ impl ProbeState {
 
     /// For `/startupz`: what this process does by itself is done. It never depends on other nodes, since Kubernetes
     /// restarts a pod that does not start in time.
-    pub fn is_started(&self) -> bool {
+    pub(crate) fn is_started(&self) -> bool {
         self.started.load(Ordering::Relaxed)
     }
 
@@ -82,7 +82,7 @@ impl ProbeState {
     }
 
     /// What `/readyz` says beside "not ready": some lines, each with its end.
-    pub fn why_unready(&self) -> String {
+    pub(crate) fn why_unready(&self) -> String {
         if self.is_draining() {
             return "this node is draining and accepts no new clients\n".to_owned();
         }
@@ -114,7 +114,7 @@ impl ProbeState {
     }
 
     /// Whether the node drains.
-    pub fn is_draining(&self) -> bool {
+    pub(crate) fn is_draining(&self) -> bool {
         self.draining.load(Ordering::Relaxed)
     }
 }

@@ -43,7 +43,7 @@ impl Default for Kubernetes {
 
 impl Kubernetes {
     /// Name and address of the pod of a number; nothing if this node is no pod of a StatefulSet that is named.
-    pub fn pod(&self, ordinal: u32) -> Option<(String, String)> {
+    pub(crate) fn pod(&self, ordinal: u32) -> Option<(String, String)> {
         let (set, address) = (self.stateful_set.as_ref()?, self.pod_address.as_ref()?);
         let address = address.replace(ORDINAL, &ordinal.to_string());
         Some((format!("{set}-{ordinal}"), address))

@@ -35,7 +35,7 @@ impl Log {
     ///
     /// # Errors
     /// If a part of it is neither a level nor a module. Beside a level for all other modules, any word is a module.
-    pub fn filter(&self) -> Result<String, Error> {
+    pub(crate) fn filter(&self) -> Result<String, Error> {
         let has_level = self.parts().filter_map(directive).any(|one| is_level(&one));
         let mut filter = Vec::new();
         for part in self.parts() {

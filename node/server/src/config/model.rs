@@ -191,7 +191,7 @@ pub struct Listener {
 
 impl Listener {
     /// A path at which the WebSocket is accepted.
-    pub fn websocket_path(&self) -> &str {
+    pub(crate) fn websocket_path(&self) -> &str {
         self.path.as_deref().unwrap_or(WEBSOCKET_PATH)
     }
 }
@@ -359,7 +359,7 @@ impl Cluster {
     /// The default of `forget_after_seconds`.
     pub const FORGET_AFTER: u64 = 24 * 60 * 60;
     /// A cluster has up to 64 nodes, and a data group needs three.
-    pub const MAX_DATA_GROUPS: u16 = 21;
+    pub(crate) const MAX_DATA_GROUPS: u16 = 21;
 }
 
 /// With more, a failover would take over half a minute.

@@ -18,7 +18,7 @@ pub struct BadNetwork {
 
 impl Network {
     /// The network that one client has: an IPv4 address, or 64 bits of IPv6, in which it can choose any address.
-    pub fn of_client(address: IpAddr) -> Self {
+    pub(crate) fn of_client(address: IpAddr) -> Self {
         let address = address.to_canonical();
         let prefix = if address.is_ipv4() { 32 } else { 64 };
         Self(IpNet::new_assert(address, prefix).trunc())
@@ -30,7 +30,7 @@ impl Network {
     }
 
     /// Whether the address is in the network; an IPv4 address mapped into IPv6 counts as IPv4.
-    pub fn contains(&self, address: IpAddr) -> bool {
+    pub(crate) fn contains(&self, address: IpAddr) -> bool {
         self.0.contains(&address.to_canonical())
     }
 }

@@ -21,7 +21,7 @@ const V2_UNRECLAIMABLE: &[&str] = &[
 
 /// A limit, and the unreclaimable memory of all processes under it, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MemoryUse {
+pub(crate) struct MemoryUse {
     pub limit: u64,
     pub used: u64,
 }
@@ -81,7 +81,7 @@ impl MemoryCgroup {
     }
 
     /// Of this cgroup and its ancestors, the one with the least memory left; `None` without a limit. Limits can change at any time.
-    pub fn memory(&self) -> Option<MemoryUse> {
+    pub(crate) fn memory(&self) -> Option<MemoryUse> {
         let visible = self.directory.ancestors();
         let visible = visible.take_while(|directory| directory.starts_with(&self.mount));
         let left = |memory: &MemoryUse| memory.limit.saturating_sub(memory.used);

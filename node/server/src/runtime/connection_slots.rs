@@ -37,7 +37,7 @@ pub struct ConnectionSlot {
 
 /// A request that is under way.
 #[derive(Debug)]
-pub struct RequestGuard(Arc<ConnectionUse>);
+pub(crate) struct RequestGuard(Arc<ConnectionUse>);
 
 #[derive(Debug)]
 struct ConnectionUse {
@@ -110,14 +110,14 @@ impl ConnectionSlots {
 
 impl ConnectionSlot {
     /// A request has come; it is under way until the value is dropped.
-    pub fn busy(&self) -> RequestGuard {
+    pub(crate) fn busy(&self) -> RequestGuard {
         self.connection.lock().under_way += 1;
         RequestGuard(Arc::clone(&self.connection))
     }
 
     /// Whether more than half of the slots are taken: connections should then end with their answer, so that none has
     /// to be closed without a word.
-    pub fn is_scarce(&self) -> bool {
+    pub(crate) fn is_scarce(&self) -> bool {
         self.slots.free.available_permits() < self.slots.count / 2
     }
 

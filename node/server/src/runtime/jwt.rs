@@ -80,7 +80,7 @@ impl Seconds {
         self.0 as i64
     }
 
-    pub fn wall_time(self) -> WallTime {
+    pub(crate) fn wall_time(self) -> WallTime {
         WallTime(((self.0 * 1e3) as i64).saturating_mul(1_000_000))
     }
 }

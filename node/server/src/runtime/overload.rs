@@ -75,7 +75,7 @@ impl Cause {
 }
 
 /// Logs the cause when it begins to count.
-pub fn note(cause: Cause) {
+pub(crate) fn note(cause: Cause) {
     let now = clock::now();
     let previous =
         NOTED.lock().unwrap_or_else(PoisonError::into_inner)[cause as usize].replace(now);
@@ -100,7 +100,7 @@ pub fn causes() -> Vec<Cause> {
     Cause::ALL.into_iter().filter(is_recent).collect()
 }
 
-pub fn note_fence(cause: FenceCause) {
+pub(crate) fn note_fence(cause: FenceCause) {
     *FENCED.lock().unwrap_or_else(PoisonError::into_inner) = Some((clock::now(), cause));
     counter!(FENCES, "cause" => cause.label()).increment(1);
     tracing::warn!(
@@ -123,7 +123,7 @@ pub fn recent_fence() -> Option<FenceCause> {
 }
 
 /// To be called about once a second.
-pub fn record_metrics(apply_lag: Duration) {
+pub(crate) fn record_metrics(apply_lag: Duration) {
     gauge!(APPLY_LAG).set(apply_lag);
     let current = causes();
     for cause in Cause::ALL {

@@ -75,7 +75,7 @@ pub(crate) const CAN_REFUSE: bool = cfg!(target_os = "linux");
 ///
 /// # Errors
 /// The operating system's.
-pub fn refuse(listener: &impl AsFd) -> io::Result<()> {
+pub(crate) fn refuse(listener: &impl AsFd) -> io::Result<()> {
     let socket = SockRef::from(listener);
     // Others that reuse addresses could take that of a socket that does not listen.
     socket.set_reuse_address(false)?;
@@ -86,7 +86,7 @@ pub fn refuse(listener: &impl AsFd) -> io::Result<()> {
 ///
 /// # Errors
 /// The operating system's.
-pub fn listen_again(listener: &impl AsFd) -> io::Result<()> {
+pub(crate) fn listen_again(listener: &impl AsFd) -> io::Result<()> {
     let socket = SockRef::from(listener);
     socket.set_reuse_address(true)?;
     socket.listen(BACKLOG)
@@ -108,7 +108,7 @@ pub fn set_options(stream: &TcpStream) -> io::Result<()> {
 ///
 /// # Errors
 /// As [`set_options`].
-pub fn set_client_timeouts(stream: &impl AsFd, keep_alive: Duration) -> io::Result<()> {
+pub(crate) fn set_client_timeouts(stream: &impl AsFd, keep_alive: Duration) -> io::Result<()> {
     let socket = SockRef::from(stream);
     if keep_alive.is_zero() {
         return set_user_timeout(&socket, USER_TIMEOUT);
@@ -127,7 +127,7 @@ pub fn set_client_timeouts(stream: &impl AsFd, keep_alive: Duration) -> io::Resu
 
 /// To be called before the node closes a client that may be unreachable. The kernel would otherwise keep the closed socket and
 /// its buffer for as long as [`set_client_timeouts`] allowed, which can be a day.
-pub fn shorten_timeout(stream: &impl AsFd) {
+pub(crate) fn shorten_timeout(stream: &impl AsFd) {
     // It fails only for a socket that is gone.
     let _ = set_user_timeout(&SockRef::from(stream), USER_TIMEOUT);
 }

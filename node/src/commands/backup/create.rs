@@ -28,7 +28,7 @@ use crate::commands::socket;
 const PIECE_WITHIN: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
-pub struct CreatedBackup {
+pub(crate) struct CreatedBackup {
     /// `None` for standard output, a pipe or a device.
     pub file: Option<PathBuf>,
     pub description: Description,
@@ -42,7 +42,7 @@ pub struct CreatedBackup {
 
 /// The state of a cluster, as a node sends it.
 #[derive(Debug)]
-pub struct StateStream {
+pub(crate) struct StateStream {
     pub parts: Streaming<BackupPart>,
     /// The node, in words.
     pub from: String,
@@ -53,7 +53,7 @@ impl StateStream {
     ///
     /// # Errors
     /// If it does not answer, or the cluster has no quorum.
-    pub async fn of_folder(data: &Path) -> Result<Self, Error> {
+    pub(crate) async fn of_folder(data: &Path) -> Result<Self, Error> {
         let node = socket::running_node(data).await?;
         let ask =
             |client: socket::Client| async move { client.local().backup(BackupRequest {}).await };

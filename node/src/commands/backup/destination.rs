@@ -15,7 +15,7 @@ use mainstay_server::runtime::random;
 use super::Error;
 
 /// How many backups of a cluster stay in a folder.
-pub type Keep = Option<NonZeroUsize>;
+pub(crate) type Keep = Option<NonZeroUsize>;
 
 pub(super) const SUFFIX: &str = ".backup";
 /// At the end of the name of a file that is being written.

@@ -17,7 +17,7 @@ use mainstay_server::{
 use crate::commands::{serve, socket};
 
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     #[error(transparent)]
     Node(#[from] socket::Error),
     /// The node ended or gave up before all of the state had come.

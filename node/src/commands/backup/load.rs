@@ -40,7 +40,7 @@ use crate::commands::serve::DataLock;
 
 /// What a backup holds.
 #[derive(Debug)]
-pub struct BackupSummary {
+pub(crate) struct BackupSummary {
     pub description: Description,
     pub resources: usize,
     pub sessions: usize,
@@ -70,7 +70,7 @@ impl BackupSummary {
 
 /// What was made of a backup.
 #[derive(Debug)]
-pub struct RestoredBackup {
+pub(crate) struct RestoredBackup {
     pub loaded: BackupSummary,
     /// The ID of the new cluster.
     pub cluster_id: String,

@@ -15,14 +15,13 @@ mod recover;
 mod store;
 mod stored;
 
-pub use create::{CreatedBackup, StateStream};
-pub use destination::Keep;
-pub use error::Error;
-pub use load::{BackupSummary, RestoredBackup};
-pub use recover::{
+pub(crate) use create::{CreatedBackup, StateStream};
+pub(crate) use error::Error;
+pub(crate) use load::{BackupSummary, RestoredBackup};
+pub(crate) use recover::{
     RecoveredNode, ask_others, check_all_gone, check_groups, recover, resume_recovery,
 };
-pub use stored::{StoredBackup, fetch, list};
+pub(crate) use stored::{StoredBackup, fetch, list};
 
 pub(crate) use self::{
     archive::{Archive, Selection, TimeRange, wall_time},

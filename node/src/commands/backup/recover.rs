@@ -27,7 +27,7 @@ use crate::commands::serve::{self, DataLock};
 
 /// What was made of a node's data.
 #[derive(Debug)]
-pub struct RecoveredNode {
+pub(crate) struct RecoveredNode {
     /// The ID of the new cluster.
     pub cluster_id: String,
     /// The folder of the former data, and how much of the disk it takes.
@@ -39,7 +39,7 @@ pub struct RecoveredNode {
 ///
 /// # Errors
 /// If the node runs, its data cannot be read or replaced, or `decide` fails. Unless data was being replaced, it is as before then.
-pub fn recover<E: From<Error>>(
+pub(crate) fn recover<E: From<Error>>(
     data: &Path,
     runtime: &runtime::Handle,
     decide: impl FnOnce(&Survivor) -> Result<bool, E>,
@@ -77,7 +77,7 @@ pub fn recover<E: From<Error>>(
 ///
 /// # Errors
 /// If the node runs, or the folder cannot be changed.
-pub fn resume_recovery(data: &Path) -> Result<Option<RecoveredNode>, Error> {
+pub(crate) fn resume_recovery(data: &Path) -> Result<Option<RecoveredNode>, Error> {
     if !Recovery::is_unfinished(data) {
         return Ok(None);
     }
@@ -95,7 +95,10 @@ pub fn resume_recovery(data: &Path) -> Result<Option<RecoveredNode>, Error> {
 ///
 /// # Errors
 /// If the certificates cannot be used, or a member runs.
-pub async fn ask_others(survivor: &Survivor, config: &Config) -> Result<Vec<FormerMember>, Error> {
+pub(crate) async fn ask_others(
+    survivor: &Survivor,
+    config: &Config,
+) -> Result<Vec<FormerMember>, Error> {
     if survivor.is_majority {
         let node = survivor.name.clone();
         return Err(Error::Majority { node });
@@ -153,7 +156,7 @@ fn is_unused_seed(asked: &FormerMember, members: &[Endpoint]) -> bool {
 ///
 /// # Errors
 /// Names all that run, or else all that may.
-pub fn check_all_gone(members: &[FormerMember], lost: &[String]) -> Result<(), Error> {
+pub(crate) fn check_all_gone(members: &[FormerMember], lost: &[String]) -> Result<(), Error> {
     let named = |name: &String| members.iter().any(|member| member.node.name == *name);
     if let Some(name) = lost.iter().find(|name| !named(name)) {
         let mut names: Vec<String> = members.iter().map(|one| one.node.name.clone()).collect();
@@ -192,7 +195,7 @@ pub fn check_all_gone(members: &[FormerMember], lost: &[String]) -> Result<(), E
 ///
 /// # Errors
 /// Names all that are missing, or an ID in `lost` that is wrong.
-pub fn check_groups(survivor: &Survivor, lost: &[u32]) -> Result<(), Error> {
+pub(crate) fn check_groups(survivor: &Survivor, lost: &[u32]) -> Result<(), Error> {
     for &id in lost {
         match survivor.groups.iter().find(|group| group.id.0 == id) {
             None => return Err(Error::NoSuchGroup { id }),

@@ -15,7 +15,7 @@ use super::{Error, destination::SUFFIX, encryption::read_header};
 
 /// A file that is named like a backup. Only its beginning was read.
 #[derive(Debug)]
-pub struct StoredBackup {
+pub(crate) struct StoredBackup {
     pub file: PathBuf,
     pub file_bytes: u64,
     /// Or why it cannot be read.
@@ -26,7 +26,7 @@ pub struct StoredBackup {
 ///
 /// # Errors
 /// If the directory cannot be listed.
-pub fn list(directory: &Path) -> Result<Vec<StoredBackup>, Error> {
+pub(crate) fn list(directory: &Path) -> Result<Vec<StoredBackup>, Error> {
     let mut backups = Vec::new();
     for entry in fs::read_dir(directory).map_err(Error::file("list", directory))? {
         let file = entry.map_err(Error::file("list", directory))?.path();
@@ -62,7 +62,7 @@ fn describe(file: &Path) -> Result<Description, String> {
 ///
 /// # Errors
 /// If there is none, or it cannot be copied.
-pub fn fetch(path: &Path, out: &mut impl Write) -> Result<PathBuf, Error> {
+pub(crate) fn fetch(path: &Path, out: &mut impl Write) -> Result<PathBuf, Error> {
     let mut file = path.to_owned();
     if path.is_dir() {
         let newest = list(path)?

@@ -10,7 +10,7 @@ use crate::commands::{
 ///
 /// # Errors
 /// Names the option, file, port or node that is in the way.
-pub fn run(options: &Options, signals: Signals) -> Result<(), Error> {
+pub(crate) fn run(options: &Options, signals: Signals) -> Result<(), Error> {
     if let Some(nodes) = options.nodes
         && !(1..=9).contains(&nodes)
     {

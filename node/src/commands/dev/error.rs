@@ -7,7 +7,7 @@ use std::{io, path::PathBuf, time::Duration};
 
 /// What can end `mainstay dev`.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     /// A file of the folder cannot be read or written.
     #[error("dev directory: {}", path.display())]
     File {

@@ -14,6 +14,6 @@ mod options;
 mod parent;
 mod secrets;
 
-pub use command::run;
-pub use error::Error;
-pub use options::Options;
+pub(crate) use command::run;
+pub(crate) use error::Error;
+pub(crate) use options::Options;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 /// The options of `mainstay dev`.
 #[derive(Clone, Debug, Default)]
-pub struct Options {
+pub(crate) struct Options {
     /// How many nodes; 1 unless given, or as the folder was made.
     pub nodes: Option<u16>,
     /// `cluster.data_groups`; 0 unless given, or as the folder was made.

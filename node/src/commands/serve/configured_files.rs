@@ -18,7 +18,7 @@ use mainstay_server::{
 
 /// What is wrong with a file, in sentences that begin with its key.
 #[derive(Debug, Default)]
-pub struct FileProblems {
+pub(crate) struct FileProblems {
     /// Files that cannot be read here.
     pub unreadable: Vec<String>,
     /// Files that no node can use.
@@ -29,7 +29,7 @@ pub struct FileProblems {
 
 impl FileProblems {
     /// Reads all files that the configuration names.
-    pub fn of(config: &Config) -> Self {
+    pub(crate) fn of(config: &Config) -> Self {
         let mut found = Self::default();
         for (name, listener) in config.listeners.all() {
             let key = format!("listeners.{name}");

@@ -14,7 +14,7 @@ use crate::commands::authority;
 
 /// What ends a node; each variant names file, address or part.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     /// A key that is needed to serve is missing.
     #[error("configuration key {key} is required to serve")]
     Missing { key: &'static str },

@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// Held as long as the process uses the data folder; the file `lock` in it names the process.
 #[derive(Debug)]
-pub struct DataLock {
+pub(crate) struct DataLock {
     _file: File,
 }
 
@@ -32,7 +32,7 @@ impl DataLock {
     ///
     /// # Errors
     /// If another process still holds it after `patience`. It is named.
-    pub fn acquire(
+    pub(crate) fn acquire(
         data: &Path,
         patience: Duration,
         mut waiting: impl FnMut(&str),
@@ -87,7 +87,7 @@ impl DataLock {
     ///
     /// # Errors
     /// If this process is root's, and the directory belongs to the node of another user.
-    pub fn check_owner(data: &Path) -> Result<(), Error> {
+    pub(crate) fn check_owner(data: &Path) -> Result<(), Error> {
         match data.join("lock").metadata() {
             Ok(lock) if lock.uid() != 0 && rustix::process::geteuid().is_root() => {
                 Err(Error::OtherOwner {
@@ -100,7 +100,7 @@ impl DataLock {
     }
 
     /// The process that holds, or last held, the lock of a data folder.
-    pub fn holder(data: &Path) -> Option<u32> {
+    pub(crate) fn holder(data: &Path) -> Option<u32> {
         read_pid(&mut File::open(data.join("lock")).ok()?)
     }
 }

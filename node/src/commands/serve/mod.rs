@@ -27,9 +27,9 @@ mod stalled_update;
 mod start;
 mod surplus_pod;
 
-pub use configured_files::FileProblems;
-pub use error::Error;
-pub use lock::DataLock;
-pub use node::Options;
-pub use run::run;
-pub use signals::Signals;
+pub(crate) use configured_files::FileProblems;
+pub(crate) use error::Error;
+pub(crate) use lock::DataLock;
+pub(crate) use node::Options;
+pub(crate) use run::run;
+pub(crate) use signals::Signals;

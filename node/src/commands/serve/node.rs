@@ -51,7 +51,7 @@ const REST: Duration = Duration::from_secs(1);
 
 /// How the process is run.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Options {
+pub(crate) struct Options {
     /// Drain and exit when standard input ends: the parent is gone.
     pub exit_with_stdin: bool,
 }

@@ -35,7 +35,7 @@ const INTEGRATION_THREADS: usize = 4;
     clippy::needless_pass_by_value,
     reason = "the caller has no use for it afterwards"
 )]
-pub fn run(config: Config, options: Options, signals: Signals) -> Result<(), Error> {
+pub(crate) fn run(config: Config, options: Options, signals: Signals) -> Result<(), Error> {
     if let Some(key) = config.missing_to_serve().first() {
         return Err(Error::Missing { key });
     }

@@ -22,7 +22,7 @@ use tokio::{
 
 /// What signals ask for. A clone hears the same.
 #[derive(Clone, Debug)]
-pub struct Signals {
+pub(crate) struct Signals {
     end: watch::Receiver<EndSignals>,
     hangups: watch::Receiver<()>,
     is_awaited: Arc<AtomicBool>,
@@ -47,7 +47,7 @@ impl Signals {
     ///
     /// # Errors
     /// The operating system's, if it has no thread or no signal handler for this process.
-    pub fn catch() -> io::Result<Self> {
+    pub(crate) fn catch() -> io::Result<Self> {
         let ignores_hangup = ignores_hangup();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_io()
@@ -77,12 +77,12 @@ impl Signals {
 
     /// From here on a signal to end does not end the process by itself: the caller looks at [`Signals::end`] and has
     /// something to put in order first.
-    pub fn hold_end(&self) {
+    pub(crate) fn hold_end(&self) {
         self.is_awaited.store(true, Ordering::SeqCst);
     }
 
     /// Waits for SIGINT or SIGTERM, or finds the one that came before; gives its name.
-    pub async fn end(&mut self) -> &'static str {
+    pub(crate) async fn end(&mut self) -> &'static str {
         self.hold_end();
         self.nth_end(1).await
     }
@@ -101,13 +101,13 @@ impl Signals {
     }
 
     /// Changes at each SIGHUP.
-    pub fn hangups(&self) -> watch::Receiver<()> {
+    pub(crate) fn hangups(&self) -> watch::Receiver<()> {
         self.hangups.clone()
     }
 
     /// Waits for a SIGHUP that says that the terminal is gone; for ever if the process was started to outlive it
     /// (`nohup`).
-    pub async fn terminal_gone(&mut self) {
+    pub(crate) async fn terminal_gone(&mut self) {
         if self.ignores_hangup || self.hangups.changed().await.is_err() {
             std::future::pending().await
         }

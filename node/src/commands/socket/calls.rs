@@ -43,7 +43,7 @@ const ANSWER_BYTES: usize = 64 * 1024 * 1024;
 
 /// Why a node could not be asked.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     /// The folder has no socket, nor nodes that have one.
     #[error(
         "{} is neither the data directory of a running node nor a dev directory with one; set --data to the node.data of a node that runs on this machine",
@@ -105,24 +105,24 @@ fn next_step(status: &Status) -> &'static str {
 
 /// The connection that [`call`] hands out. It sends the paths that earlier releases know.
 #[derive(Debug)]
-pub struct Client(ApiClient);
+pub(crate) struct Client(ApiClient);
 
 impl Client {
-    pub fn cluster(self) -> ClusterServiceClient<ApiChannel> {
+    pub(crate) fn cluster(self) -> ClusterServiceClient<ApiChannel> {
         ClusterServiceClient::new(self.0.channel())
     }
 
-    pub fn tokens(self) -> TokenServiceClient<ApiChannel> {
+    pub(crate) fn tokens(self) -> TokenServiceClient<ApiChannel> {
         TokenServiceClient::new(self.0.channel()).max_decoding_message_size(ANSWER_BYTES)
     }
 
-    pub fn local(self) -> LocalClient<ApiChannel> {
+    pub(crate) fn local(self) -> LocalClient<ApiChannel> {
         LocalClient::new(self.0.channel()).max_decoding_message_size(ANSWER_BYTES)
     }
 }
 
 /// The socket of a data folder.
-pub fn socket_path(data: &Path) -> PathBuf {
+pub(crate) fn socket_path(data: &Path) -> PathBuf {
     data.join(LOCAL_SOCKET)
 }
 
@@ -130,7 +130,7 @@ pub fn socket_path(data: &Path) -> PathBuf {
 ///
 /// # Errors
 /// If it does not answer, or refuses.
-pub async fn call<T, F>(data: &Path, ask: impl FnOnce(Client) -> F) -> Result<T, Error>
+pub(crate) async fn call<T, F>(data: &Path, ask: impl FnOnce(Client) -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
@@ -156,7 +156,7 @@ pub(crate) async fn query<R: Message + Default>(
 ///
 /// # Errors
 /// If it does not answer in the time that it was given and some more, or loses its quorum.
-pub async fn measure_log(
+pub(crate) async fn measure_log(
     data: &Path,
     request: MeasureLogRequest,
 ) -> Result<MeasureLogResponse, Error> {
@@ -169,7 +169,7 @@ pub async fn measure_log(
 ///
 /// # Errors
 /// If it has to stay, or ends without having left.
-pub async fn leave(data: &Path) -> Result<(), Error> {
+pub(crate) async fn leave(data: &Path) -> Result<(), Error> {
     let request = LeaveClusterRequest::default();
     let ask = |client: Client| async move { client.cluster().leave(request).await };
     match call_within(LEAVE_WITHIN, data, ask).await {
@@ -185,7 +185,7 @@ pub async fn leave(data: &Path) -> Result<(), Error> {
 ///
 /// # Errors
 /// If it does not respond, or the cluster has no quorum.
-pub async fn verify(data: &Path) -> Result<VerifyClusterResponse, Error> {
+pub(crate) async fn verify(data: &Path) -> Result<VerifyClusterResponse, Error> {
     let ask = |client: Client| async { client.cluster().verify(VerifyClusterRequest {}).await };
     call_within(VERIFY_WITHIN, data, ask).await
 }
@@ -194,7 +194,7 @@ pub async fn verify(data: &Path) -> Result<VerifyClusterResponse, Error> {
 ///
 /// # Errors
 /// The node is not running, or has refused.
-pub async fn skip_damaged(
+pub(crate) async fn skip_damaged(
     data: &Path,
     request: SkipDamagedRequest,
 ) -> Result<SkipDamagedResponse, Error> {
@@ -206,7 +206,7 @@ pub async fn skip_damaged(
 ///
 /// # Errors
 /// If it does not answer within a second.
-pub async fn status(data: &Path) -> Result<ClusterStatus, Error> {
+pub(crate) async fn status(data: &Path) -> Result<ClusterStatus, Error> {
     get_status(data, false, ANSWER_WITHIN).await
 }
 
@@ -224,7 +224,10 @@ pub(super) async fn get_status(
 ///
 /// # Errors
 /// If it does not answer, or refuses.
-pub async fn usage(data: &Path, request: &ListUsageRequest) -> Result<ListUsageResponse, Error> {
+pub(crate) async fn usage(
+    data: &Path,
+    request: &ListUsageRequest,
+) -> Result<ListUsageResponse, Error> {
     let request = request.encode_to_vec().into();
     let ask = |client: Client| async { client.local().usage(UsageRequest { request }).await };
     ListUsageResponse::decode(call(data, ask).await?.response).map_err(|error| Error::Refused {
@@ -236,7 +239,7 @@ pub async fn usage(data: &Path, request: &ListUsageRequest) -> Result<ListUsageR
 ///
 /// # Errors
 /// If the node does not answer, or refuses the file.
-pub async fn seed(data: &Path, toml: &str) -> Result<SeedResponse, Error> {
+pub(crate) async fn seed(data: &Path, toml: &str) -> Result<SeedResponse, Error> {
     let toml = toml.to_owned();
     let ask = |client: Client| async { client.local().seed(SeedRequest { toml }).await };
     call(data, ask).await

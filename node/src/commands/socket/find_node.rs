@@ -17,7 +17,7 @@ const BUSY_NODE_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// # Errors
 /// If none responds.
-pub async fn running_node(folder: &Path) -> Result<PathBuf, Error> {
+pub(crate) async fn running_node(folder: &Path) -> Result<PathBuf, Error> {
     Ok(first_status(folder, false).await?.0)
 }
 
@@ -25,7 +25,7 @@ pub async fn running_node(folder: &Path) -> Result<PathBuf, Error> {
 ///
 /// # Errors
 /// If none responds.
-pub async fn status_any(folder: &Path) -> Result<ClusterStatus, Error> {
+pub(crate) async fn status_any(folder: &Path) -> Result<ClusterStatus, Error> {
     Ok(first_status(folder, true).await?.1)
 }
 
@@ -33,7 +33,7 @@ pub async fn status_any(folder: &Path) -> Result<ClusterStatus, Error> {
 ///
 /// # Errors
 /// If none responds, or the file is refused.
-pub async fn seed_any(folder: &Path, toml: &str) -> Result<SeedResponse, Error> {
+pub(crate) async fn seed_any(folder: &Path, toml: &str) -> Result<SeedResponse, Error> {
     seed(&running_node(folder).await?, toml).await
 }
 
@@ -60,7 +60,7 @@ async fn first_status(folder: &Path, ask_members: bool) -> Result<(PathBuf, Clus
 ///
 /// # Errors
 /// If the directory is not that of a node, but contains some.
-pub fn refuse_dev_directory(data: &Path) -> Result<(), Error> {
+pub(crate) fn refuse_dev_directory(data: &Path) -> Result<(), Error> {
     // The call that follows reports a directory without nodes.
     let nodes = data_folders(data).unwrap_or_default();
     if nodes.iter().all(|node| node == data) {

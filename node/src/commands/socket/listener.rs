@@ -32,7 +32,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 ///
 /// # Errors
 /// If the socket cannot be bound.
-pub fn serve(
+pub(crate) fn serve(
     data: &Path,
     api: ApiBindings,
     slots: ConnectionSlots,

@@ -12,13 +12,13 @@ mod seed_warnings;
 mod service;
 
 pub(crate) use calls::query;
-pub use calls::{
+pub(crate) use calls::{
     Client, Error, call, leave, measure_log, seed, skip_damaged, socket_path, status, usage, verify,
 };
-pub use find_node::{refuse_dev_directory, running_node, seed_any, status_any};
-pub use listener::serve;
+pub(crate) use find_node::{refuse_dev_directory, running_node, seed_any, status_any};
+pub(crate) use listener::serve;
 pub(crate) use seed_warnings::label_warnings;
-pub use seed_warnings::{access_warnings, name_warnings, route_warnings};
-pub use service::Service;
+pub(crate) use seed_warnings::{access_warnings, name_warnings, route_warnings};
+pub(crate) use service::Service;
 
 pub use mainstay_api::apply::{SeedError, SeedFile};

@@ -11,7 +11,7 @@ const NAME_CHARACTERS: usize = 50;
 
 /// A sentence for each resource that was created now with a name that the API refuses. Earlier releases took any name, and
 /// the same file has to go on working.
-pub fn name_warnings(response: &SeedResponse) -> Vec<String> {
+pub(crate) fn name_warnings(response: &SeedResponse) -> Vec<String> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
     let fits =
         |name: &str| (1..=NAME_CHARACTERS).contains(&name.len()) && name.bytes().all(is_plain);
@@ -28,7 +28,7 @@ pub fn name_warnings(response: &SeedResponse) -> Vec<String> {
 }
 
 /// A warning for each route of the file that already leads elsewhere. A route's row follows that of its registry or broker.
-pub fn route_warnings(response: &SeedResponse) -> Vec<String> {
+pub(crate) fn route_warnings(response: &SeedResponse) -> Vec<String> {
     let (mut owner, mut warnings) = (None::<&Seeded>, Vec::new());
     for row in &response.seeded {
         match (row.kind.as_str(), owner) {
@@ -54,7 +54,7 @@ pub fn route_warnings(response: &SeedResponse) -> Vec<String> {
 }
 
 /// Of rules that match nothing in their registry, and of CAs whose certificates are refused.
-pub fn access_warnings(seed: &SeedFile) -> Vec<String> {
+pub(crate) fn access_warnings(seed: &SeedFile) -> Vec<String> {
     let mut warnings = Vec::new();
     for (number, registry) in (1..).zip(&seed.registry) {
         let of_roles = registry.role.iter().flat_map(|role| &role.rules);

@@ -26,7 +26,7 @@ const AUDITED_PER_LINE: usize = 500;
 
 /// Answers the command line.
 #[derive(Clone, Debug)]
-pub struct Service {
+pub(crate) struct Service {
     pub name: Arc<str>,
     pub control: control::Handle,
     pub raft: raft::RaftHandle,

@@ -35,7 +35,7 @@ use crate::{
 
 pub(super) const DEFAULT_LOGIN_FIELD: &str = "cn";
 /// 50 KB, which keeps an edit within one batch of the log.
-pub const SERIALS_PER_EDIT: usize = 5_000;
+pub(crate) const SERIALS_PER_EDIT: usize = 5_000;
 const HASH_DIGITS: usize = 2 * size_of::<SerialHash>();
 
 pub(super) fn check_field(field: &str) -> Result<(), String> {
@@ -223,7 +223,7 @@ async fn requested(
 }
 
 /// Each CRL repeats its predecessor, so only the new serial numbers go to the log.
-pub fn additions(
+pub(crate) fn additions(
     state: &Replica,
     space: SpaceId,
     issuer: &Issuer,

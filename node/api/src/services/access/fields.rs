@@ -36,7 +36,7 @@ pub(super) fn check_login_name(name: &str) -> Result<(), Status> {
 
 /// A login removes this prefix, so it would never find the name. The IDs of other spaces have the same effect, but
 /// refusing those would tell a tenant which IDs exist.
-pub fn check_no_prefix(space: SpaceId, name: &str) -> Result<(), Status> {
+pub(crate) fn check_no_prefix(space: SpaceId, name: &str) -> Result<(), Status> {
     let id = space.id();
     match name.split_once('/') {
         Some((prefix, _)) if prefix == id.as_str() => Err(invalid(

@@ -42,7 +42,7 @@ use crate::{
 
 /// `stored` are the settings that these replace. `is_admin`: an admin of all folders sets them. `policy` returns the
 /// addresses that its URL may have, depending on whether it is trusted.
-pub fn issuer_settings(
+pub(crate) fn issuer_settings(
     space: SpaceId,
     spec: &IssuerSpec,
     stored: Option<&IssuerSettings>,
@@ -114,7 +114,7 @@ pub fn issuer_settings(
     })
 }
 
-pub fn issuer_options(state: &Replica, spec: &IssuerSpec) -> Result<IssuerOptions, Status> {
+pub(crate) fn issuer_options(state: &Replica, spec: &IssuerSpec) -> Result<IssuerOptions, Status> {
     let (audience_claim, acl_claim) = match &spec.trust {
         Some(issuer_spec::Trust::Jwt(requested)) => {
             (jwt::audience_claim(requested)?, jwt::acl_claim(requested)?)

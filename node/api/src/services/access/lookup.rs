@@ -87,7 +87,7 @@ pub(super) fn check_release_0_4(level: FeatureLevel, field: &str) -> Result<(), 
     )))
 }
 
-pub fn check_level(state: &Replica) -> Result<(), Status> {
+pub(crate) fn check_level(state: &Replica) -> Result<(), Status> {
     if state.level() >= FeatureLevel::MQTT5 {
         return Ok(());
     }

@@ -30,7 +30,7 @@ use prost::Name;
 use tonic::{Request, Response, Status};
 
 pub(super) use self::login_service::with_defaults;
-pub use self::{
+pub(crate) use self::{
     ca::{SERIALS_PER_EDIT, additions as new_revocations},
     fields::check_no_prefix,
     issuers::{issuer_options, issuer_settings},
@@ -39,7 +39,6 @@ pub use self::{
     roles::role,
     routes::{login_route, route_key},
 };
-pub use crate::context::access_conflict::status as conflict_status;
 use crate::context::{api_context::ApiContext, authenticated_request::AuthenticatedRequest};
 
 type Reply<T> = Result<Response<T>, Status>;

@@ -25,14 +25,14 @@ pub(super) const ANONYMOUS_PASSWORD: &str =
     "the anonymous user cannot have a password; it is for clients that send no credentials";
 
 #[derive(Debug)]
-pub struct NewUser {
+pub(crate) struct NewUser {
     pub settings: IdentitySettings,
     pub(super) description: Arc<str>,
     pub(super) passwords: NewPasswords,
 }
 
 impl NewUser {
-    pub fn check(level: FeatureLevel, spec: &UserSpec) -> Result<Self, Status> {
+    pub(crate) fn check(level: FeatureLevel, spec: &UserSpec) -> Result<Self, Status> {
         match (spec.anonymous, spec.name.is_empty()) {
             (true, false) => return Err(invalid("name", "the anonymous user has no name")),
             (false, true) => return Err(invalid("name", "required, unless anonymous is true")),
@@ -58,7 +58,7 @@ impl NewUser {
     }
 
     /// Hashes its passwords. `present` is the user that it replaces.
-    pub async fn into_update(
+    pub(crate) async fn into_update(
         self,
         hasher: &Hasher,
         present: Option<&Resource>,

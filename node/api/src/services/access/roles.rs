@@ -29,7 +29,10 @@ use crate::{
     services::access::{fields, lookup, messages},
 };
 
-pub fn role(state: &Replica, request: &SetRoleRequest) -> Result<(UserRole, UserLimits), Status> {
+pub(crate) fn role(
+    state: &Replica,
+    request: &SetRoleRequest,
+) -> Result<(UserRole, UserLimits), Status> {
     let requested = request.limits.unwrap_or_default();
     let limit = |value: Option<i64>| {
         let value = value.map(u32::try_from).transpose();

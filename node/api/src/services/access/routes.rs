@@ -30,7 +30,7 @@ use crate::{
     services::access::{demo_route::is_demo_route, fields::invalid, lookup, messages},
 };
 
-pub fn route_key(server_name: &str, listener: &str) -> Result<RouteKey, Status> {
+pub(crate) fn route_key(server_name: &str, listener: &str) -> Result<RouteKey, Status> {
     // Nodes may differ in their listeners, so one that is off here is accepted.
     let listeners = ListenerKind::ALL.map(ListenerKind::name);
     match (server_name, listener) {
@@ -65,7 +65,7 @@ pub fn route_key(server_name: &str, listener: &str) -> Result<RouteKey, Status> 
 }
 
 /// The route of a request, to `space`.
-pub fn login_route(
+pub(crate) fn login_route(
     state: &Replica,
     space: SpaceId,
     request: &SetRouteRequest,

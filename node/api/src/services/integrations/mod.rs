@@ -36,7 +36,7 @@ use mainstay_proto::{
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
-pub use self::settings::{SettingsRules, check_level};
+pub(crate) use self::settings::{SettingsRules, check_level};
 use crate::{
     context::{api_context::ApiContext, authenticated_request::AuthenticatedRequest},
     identity::rights::Action,

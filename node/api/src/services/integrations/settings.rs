@@ -32,7 +32,7 @@ pub(in crate::services) const MIN_BACKLOG_BYTES: u64 = 1 << 20;
 
 /// What depends on who sets the target, and on which node.
 #[derive(Debug)]
-pub struct SettingsRules {
+pub(crate) struct SettingsRules {
     /// An admin of all folders sets the target.
     pub is_trusted: bool,
     pub policy: AddressPolicy,
@@ -41,7 +41,7 @@ pub struct SettingsRules {
 }
 
 impl SettingsRules {
-    pub fn integration(
+    pub(crate) fn integration(
         &self,
         id: ResourceId,
         space: SpaceId,
@@ -81,7 +81,7 @@ impl SettingsRules {
         Ok(settings)
     }
 
-    pub fn connection(
+    pub(crate) fn connection(
         &self,
         id: ResourceId,
         asked: &SetStreamConnectionRequest,
@@ -163,7 +163,7 @@ impl SettingsRules {
 }
 
 /// Refuses while a node of an earlier release may be in the cluster.
-pub fn check_level(state: &Replica) -> Result<(), Status> {
+pub(crate) fn check_level(state: &Replica) -> Result<(), Status> {
     require_level(state.level(), FeatureLevel::MQTT5, "integrations need")
 }
 

@@ -17,4 +17,4 @@ mod service;
 mod settings;
 
 pub(crate) use service::ResourceService;
-pub use settings::RequestedSettings;
+pub(crate) use settings::RequestedSettings;

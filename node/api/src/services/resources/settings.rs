@@ -33,7 +33,7 @@ pub(super) struct NewResource<'a> {
 /// Settings as a request names them. Names, descriptions and labels were checked by `api/transport/validate`; aliases and log
 /// options are checked here.
 #[derive(Debug)]
-pub struct RequestedSettings<'a> {
+pub(crate) struct RequestedSettings<'a> {
     pub name: &'a str,
     pub description: &'a str,
     pub labels: &'a BTreeMap<String, String>,
@@ -42,7 +42,11 @@ pub struct RequestedSettings<'a> {
 }
 
 impl<'a> RequestedSettings<'a> {
-    pub fn new(name: &'a str, description: &'a str, labels: &'a BTreeMap<String, String>) -> Self {
+    pub(crate) fn new(
+        name: &'a str,
+        description: &'a str,
+        labels: &'a BTreeMap<String, String>,
+    ) -> Self {
         Self {
             name,
             description,
@@ -62,13 +66,13 @@ impl<'a> RequestedSettings<'a> {
     }
 
     /// Only a device has aliases.
-    pub fn with_aliases(mut self, aliases: &'a BTreeMap<String, String>) -> Self {
+    pub(crate) fn with_aliases(mut self, aliases: &'a BTreeMap<String, String>) -> Self {
         self.aliases = Some(aliases);
         self
     }
 
     /// The settings of a new resource with this ID.
-    pub fn check(&self, id: ResourceId, most_aliases: usize) -> Result<Settings, Status> {
+    pub(crate) fn check(&self, id: ResourceId, most_aliases: usize) -> Result<Settings, Status> {
         self.check_labels(|_, _| false)?;
         self.settings(id, most_aliases)
     }

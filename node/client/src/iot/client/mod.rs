@@ -8,7 +8,8 @@ mod top;
 mod tree;
 
 pub use groups::GroupCommand;
-pub use top::{TopFlags, top};
+pub use top::TopFlags;
+pub(crate) use top::top;
 pub use tree::ClientCommand;
 
 pub(super) const CLIENTS: &str = "mainstay.v1.ClientService";

@@ -59,7 +59,7 @@ struct Sample {
 ///
 /// # Errors
 /// The API's error, after the retries of the settings.
-pub async fn top(options: &TopFlags, flags: &Flags, printer: &Printer) -> Result<(), Error> {
+pub(crate) async fn top(options: &TopFlags, flags: &Flags, printer: &Printer) -> Result<(), Error> {
     let settings = Settings::load(flags)?;
     let session = Session::open_concise(&settings, printer)?;
     session.check_single_broker().await?;

@@ -61,7 +61,7 @@ struct ServerFlags {
 impl Pub {
     /// # Errors
     /// Unless the broker has accepted every message.
-    pub async fn run(mut self, flags: Flags) -> Result<(), Error> {
+    pub(crate) async fn run(mut self, flags: Flags) -> Result<(), Error> {
         let settings = self.server.apply(flags, &mut self.publish.login)?;
         publish::run(&self.publish, &settings).await
     }
@@ -70,7 +70,7 @@ impl Pub {
 impl Sub {
     /// # Errors
     /// If the login or a subscription is refused, or the connection ends.
-    pub async fn run(mut self, flags: Flags, printer: &Printer) -> Result<(), Error> {
+    pub(crate) async fn run(mut self, flags: Flags, printer: &Printer) -> Result<(), Error> {
         let settings = self.server.apply(flags, &mut self.subscribe.login)?;
         self.subscribe.is_like_mosquitto = true;
         subscribe::run(&self.subscribe, &settings, printer).await

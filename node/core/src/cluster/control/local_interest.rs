@@ -302,10 +302,6 @@ impl LocalInterest {
             routing.mark_log_changes();
         }
     }
-
-    pub(super) fn len(&self) -> usize {
-        self.filters.len()
-    }
 }
 
 impl Hash for FilterKey {

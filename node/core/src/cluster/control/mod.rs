@@ -262,7 +262,7 @@ impl Control {
 
     /// What the node's own `is_ready` comes to.
     #[cfg(test)]
-    pub fn is_ready(&self, now: Moment) -> bool {
+    pub(crate) fn is_ready(&self, now: Moment) -> bool {
         self.stage() == Some(IncarnationStage::Serving) && self.holder.is_ready(now)
     }
 
@@ -303,7 +303,7 @@ impl Control {
     }
 
     /// Whether this node leads.
-    pub fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         self.grantor.leads()
     }
 
@@ -319,7 +319,7 @@ impl Control {
 
     /// The last index up to which this node has applied the log and all its shards route by it; 0 without an
     /// incarnation.
-    pub fn adopted_index(&mut self) -> Index {
+    pub(crate) fn adopted_index(&mut self) -> Index {
         let Some((running, context, _)) = self.running_with_context(Moment(0)) else {
             return Index(0);
         };
@@ -368,12 +368,6 @@ impl Control {
     /// SUBSCRIBEs whose SUBACK may not leave yet.
     pub fn waiting_subscribes(&self) -> usize {
         self.running().map_or(0, |running| running.subscribes.len())
-    }
-
-    /// Filters with a subscriber on this node.
-    pub fn local_filters(&self) -> usize {
-        self.running()
-            .map_or(0, |running| running.local_interest.len())
     }
 
     fn running(&self) -> Option<&RunningIncarnation> {

@@ -19,7 +19,7 @@ const SAMPLES: u32 = 32;
 
 /// What control has to do for the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LeaseDecision {
+pub(crate) enum LeaseDecision {
     /// Ask Raft for a majority's confirmation that this node leads, in a round that begins now.
     Confirm { id: u64 },
     /// Answer a request.
@@ -28,7 +28,7 @@ pub enum LeaseDecision {
 
 /// The requests for leases that this node has to answer while it leads.
 #[derive(Debug)]
-pub struct Grantor {
+pub(crate) struct Grantor {
     timing: Timing,
     term: Option<u64>,
     health: NodeHealth,
@@ -60,7 +60,7 @@ struct WaitingRequest {
 }
 
 impl Grantor {
-    pub fn new(me: NodeId, timing: Timing) -> Self {
+    pub(crate) fn new(me: NodeId, timing: Timing) -> Self {
         Self {
             timing,
             term: None,
@@ -77,12 +77,12 @@ impl Grantor {
         }
     }
 
-    pub fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         self.term.is_some()
     }
 
     /// This node was elected. All nodes have their whole time from now on. The same term again changes nothing.
-    pub fn became_leader(&mut self, now: Moment, term: u64) {
+    pub(crate) fn became_leader(&mut self, now: Moment, term: u64) {
         if self.term != Some(term) {
             self.lost_leadership();
             self.term = Some(term);
@@ -91,7 +91,7 @@ impl Grantor {
     }
 
     /// This node no longer leads: all requests that wait are refused.
-    pub fn lost_leadership(&mut self) {
+    pub(crate) fn lost_leadership(&mut self) {
         self.term = None;
         self.floor = None;
         self.round = None;
@@ -103,7 +103,7 @@ impl Grantor {
     }
 
     /// The nodes that run an incarnation have changed.
-    pub fn handle_nodes(
+    pub(crate) fn handle_nodes(
         &mut self,
         now: Moment,
         up: impl Iterator<Item = (NodeId, NodeSlot, Incarnation)>,
@@ -112,18 +112,18 @@ impl Grantor {
     }
 
     /// This node has a link to the incarnation again, or its process was found to be gone (`refused`).
-    pub fn handle_link(&mut self, incarnation: Incarnation, refused: bool) {
+    pub(crate) fn handle_link(&mut self, incarnation: Incarnation, refused: bool) {
         self.health.handle_link(incarnation, refused);
     }
 
     /// What Raft has committed. Leases are measured by this and not by what this node has applied: else a leader that
     /// applies too slowly would keep its own lease.
-    pub fn handle_committed(&mut self, index: Index) {
+    pub(crate) fn handle_committed(&mut self, index: Index) {
         self.committed = self.committed.max(index);
     }
 
     /// What this node has applied; to be called when time passes, too.
-    pub fn handle_applied(&mut self, now: Moment, applied: Index) {
+    pub(crate) fn handle_applied(&mut self, now: Moment, applied: Index) {
         let spacing = self.timing.stall_after / (SAMPLES - 2);
         if self
             .samples
@@ -141,7 +141,7 @@ impl Grantor {
     }
 
     /// A node asks for a lease. The answer is a [`LeaseDecision::Grant`] with the same `reply`.
-    pub fn handle_renewal(&mut self, now: Moment, reply: u64, ask: LeaseRequest) {
+    pub(crate) fn handle_renewal(&mut self, now: Moment, reply: u64, ask: LeaseRequest) {
         if self.term.is_none() || self.waiting.len() >= MAX_WAITING {
             self.decisions.push_back(LeaseDecision::Grant {
                 reply,
@@ -168,7 +168,7 @@ impl Grantor {
 
     /// A majority has confirmed in this round that the node leads, which gives a read index, or not. That answers the
     /// requests that came before the round.
-    pub fn handle_confirmed(&mut self, now: Moment, id: u64, read_index: Option<Index>) {
+    pub(crate) fn handle_confirmed(&mut self, now: Moment, id: u64, read_index: Option<Index>) {
         if self.term.is_none() || id >= self.next_round {
             return;
         }
@@ -191,7 +191,7 @@ impl Grantor {
 
     /// The next thing to do. A new round begins when requests wait and the last round has ended, or has had no answer
     /// for `retry_after`. A late answer counts all the same.
-    pub fn poll(&mut self, now: Moment) -> Option<LeaseDecision> {
+    pub(crate) fn poll(&mut self, now: Moment) -> Option<LeaseDecision> {
         if let Some(decision) = self.decisions.pop_front() {
             return Some(decision);
         }
@@ -209,7 +209,7 @@ impl Grantor {
     }
 
     /// The nodes that the leader has to end, for `run_leader_duties` of control. They get no further lease.
-    pub fn nodes_to_end(&mut self, now: Moment) -> Vec<(NodeId, Incarnation)> {
+    pub(crate) fn nodes_to_end(&mut self, now: Moment) -> Vec<(NodeId, Incarnation)> {
         if self.term.is_none() {
             Vec::new()
         } else {
@@ -218,7 +218,7 @@ impl Grantor {
     }
 
     /// When to call [`Self::poll`] and [`Self::nodes_to_end`] again.
-    pub fn next_deadline(&self) -> Option<Moment> {
+    pub(crate) fn next_deadline(&self) -> Option<Moment> {
         self.term?;
         let again = self.round.map(|(_, began)| began + self.timing.retry_after);
         let round = again.or_else(|| self.gathers_until());

@@ -17,7 +17,7 @@ const MAX_REQUESTS: usize = 64;
 
 /// The lease of the running incarnation. It ends with it: another incarnation needs another lease.
 #[derive(Debug)]
-pub struct Holder {
+pub(crate) struct Holder {
     timing: Timing,
     lease_end: LeaseEnd,
     state: State,
@@ -47,7 +47,7 @@ enum State {
 }
 
 impl Holder {
-    pub fn new(timing: Timing, lease_end: LeaseEnd) -> Self {
+    pub(crate) fn new(timing: Timing, lease_end: LeaseEnd) -> Self {
         lease_end.set(Moment(0));
         Self {
             timing,
@@ -61,24 +61,24 @@ impl Holder {
     }
 
     /// An incarnation starts, and asks for leases from now on.
-    pub fn start(&mut self, now: Moment) {
+    pub(crate) fn start(&mut self, now: Moment) {
         self.stop();
         self.state = State::Waiting;
         self.next_send = now;
     }
 
     /// Whether it was started for the running incarnation.
-    pub fn is_started(&self) -> bool {
+    pub(crate) fn is_started(&self) -> bool {
         self.state != State::Stopped
     }
 
     /// The incarnation has ended. Answers that are under way give no lease.
-    pub fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         self.close(State::Stopped);
     }
 
     /// Gives the lease up, as if it had run out.
-    pub fn give_up(&mut self) {
+    pub(crate) fn give_up(&mut self) {
         if self.state != State::Stopped {
             self.close(State::Over);
         }
@@ -86,7 +86,7 @@ impl Holder {
 
     /// The lease ran out, but the incarnation goes on. No message leaves before the next lease, and answers to earlier
     /// requests do not count. Without an answer for the length of a lease, it has run out again.
-    pub fn ask_again(&mut self, now: Moment) {
+    pub(crate) fn ask_again(&mut self, now: Moment) {
         let expired = self.expired_at().unwrap_or(now);
         self.close(State::Lapsed {
             since: now,
@@ -105,7 +105,7 @@ impl Holder {
     }
 
     /// The ID of the request to send now, if one is due.
-    pub fn poll(&mut self, now: Moment) -> Option<u64> {
+    pub(crate) fn poll(&mut self, now: Moment) -> Option<u64> {
         if matches!(self.state, State::Stopped | State::Over) || now < self.next_send {
             return None;
         }
@@ -121,7 +121,7 @@ impl Holder {
 
     /// Brings the next request forward to a multiple of `renew` on the wall clock, so that all nodes ask at the same time and
     /// the leader confirms them in one round. A wrong wall clock only costs additional rounds.
-    pub fn align(&mut self, now: Moment, wall: WallTime) {
+    pub(crate) fn align(&mut self, now: Moment, wall: WallTime) {
         let period = self.timing.renew.as_millis().max(1) as i64;
         let rest = period - (wall.0 / 1_000_000).rem_euclid(period);
         let rest = Duration::from_millis(rest.unsigned_abs());
@@ -132,14 +132,14 @@ impl Holder {
     }
 
     /// Puts the next request off, for a node that no other one waits for. A fifth of the lease keeps the node ready.
-    pub fn postpone(&mut self, now: Moment) {
+    pub(crate) fn postpone(&mut self, now: Moment) {
         if self.is_held(now) {
             self.next_send = self.next_send.max(now + self.timing.fence_after / 5);
         }
     }
 
     /// The leader has answered a request.
-    pub fn handle_renewed(&mut self, now: Moment, id: u64, granted: bool) {
+    pub(crate) fn handle_renewed(&mut self, now: Moment, id: u64, granted: bool) {
         let Some(sent) = self.sent.remove(&id) else {
             return;
         };
@@ -165,7 +165,7 @@ impl Holder {
     }
 
     /// Whether the node had a lease that has run out.
-    pub fn is_fenced(&self, now: Moment) -> bool {
+    pub(crate) fn is_fenced(&self, now: Moment) -> bool {
         match self.state {
             State::Stopped | State::Waiting => false,
             State::Held { sent: since } | State::Lapsed { since, .. } => {
@@ -176,18 +176,18 @@ impl Holder {
     }
 
     /// Whether it asks for another lease since the last one ran out: see [`Holder::ask_again`].
-    pub fn has_lapsed(&self) -> bool {
+    pub(crate) fn has_lapsed(&self) -> bool {
         matches!(self.state, State::Lapsed { .. })
     }
 
     /// Whether control counts this node as serving. What may leave is checked by `LeaseEnd::is_open`.
-    pub fn is_held(&self, now: Moment) -> bool {
+    pub(crate) fn is_held(&self, now: Moment) -> bool {
         matches!(self.state, State::Held { .. }) && !self.is_fenced(now)
     }
 
     /// Whether less than half of the lease is over.
     #[cfg(test)]
-    pub fn is_ready(&self, now: Moment) -> bool {
+    pub(crate) fn is_ready(&self, now: Moment) -> bool {
         match self.state {
             State::Held { sent } => now < sent + self.timing.fence_after / 2,
             _ => false,
@@ -195,7 +195,7 @@ impl Holder {
     }
 
     /// When the next request is due, or the lease runs out.
-    pub fn next_deadline(&self) -> Option<Moment> {
+    pub(crate) fn next_deadline(&self) -> Option<Moment> {
         match self.state {
             State::Stopped | State::Over => None,
             State::Waiting => Some(self.next_send),

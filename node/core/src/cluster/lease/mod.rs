@@ -14,8 +14,8 @@ mod request;
 #[cfg(test)]
 mod grantor_test;
 
-pub use grantor::{Grantor, LeaseDecision};
-pub use holder::Holder;
+pub(crate) use grantor::{Grantor, LeaseDecision};
+pub(crate) use holder::Holder;
 pub use lease_bug::LeaseBug;
 pub use lease_end::LeaseEnd;
-pub use request::LeaseRequest;
+pub(crate) use request::LeaseRequest;

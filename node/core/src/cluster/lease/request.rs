@@ -4,7 +4,7 @@ use crate::ids::{Incarnation, Index, NodeId, NodeSet};
 
 /// A node's request for a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LeaseRequest {
+pub(crate) struct LeaseRequest {
     pub node: NodeId,
     pub incarnation: Incarnation,
     /// The index up to which the node has applied the log and all its shards route by it.

@@ -51,7 +51,7 @@ pub struct Message<'a> {
 
 impl<'a> Message<'a> {
     /// Carries bytes between the consumer of a group and the shard of a member. From feature level 7 on.
-    pub fn envelope(bytes: &'a [u8]) -> Self {
+    pub(crate) fn envelope(bytes: &'a [u8]) -> Self {
         Self {
             space: SpaceId::Broker(ResourceId::LOWEST),
             topic: "",
@@ -63,7 +63,7 @@ impl<'a> Message<'a> {
     }
 
     #[inline]
-    pub fn is_envelope(&self) -> bool {
+    pub(crate) fn is_envelope(&self) -> bool {
         self.topic.is_empty() && self.token.is_none()
     }
 
@@ -96,7 +96,7 @@ impl<'a> Message<'a> {
     }
 
     /// Whether it is a marker.
-    pub fn is_marker(&self) -> bool {
+    pub(crate) fn is_marker(&self) -> bool {
         self.topic.is_empty()
     }
 }
@@ -223,7 +223,7 @@ impl Batch {
     }
 
     /// How many messages it holds.
-    pub fn len(&self) -> u32 {
+    pub(crate) fn len(&self) -> u32 {
         self.messages
     }
 
@@ -245,7 +245,7 @@ impl Batch {
 
     /// The same messages in batches of at most `max` bytes, or of one message. A malformed message and what follows
     /// it are left out: a batch that this node has made has none.
-    pub fn split(&self, max: usize) -> Vec<Self> {
+    pub(crate) fn split(&self, max: usize) -> Vec<Self> {
         let mut pieces = vec![Self::default()];
         for message in self.iter().map_while(Result::ok) {
             let Some(last) = pieces.last_mut() else { break };
@@ -260,7 +260,7 @@ impl Batch {
     }
 
     /// Empties it and keeps its memory.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.bytes.clear();
         self.messages = 0;
         self.last = None;

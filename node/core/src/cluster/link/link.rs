@@ -109,12 +109,7 @@ pub enum LinkError {
     },
 }
 
-impl LinkError {
-    /// Whether a new connection between the same incarnations can help.
-    pub fn is_retryable(self) -> bool {
-        matches!(self, Self::Gap { .. })
-    }
-}
+impl LinkError {}
 
 impl Link {
     /// A link from this node's incarnation to the peer's.

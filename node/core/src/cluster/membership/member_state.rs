@@ -88,11 +88,6 @@ impl MemberState {
     }
 }
 
-/// Whether a name ends with a number.
-pub fn has_number(name: &str) -> bool {
-    name.ends_with(|last: char| last.is_ascii_digit())
-}
-
 /// The order of names: by the number at their end, else as text.
 pub fn ordinal(name: &str) -> (u64, &str) {
     let digits = name.bytes().rev().take_while(u8::is_ascii_digit).count();

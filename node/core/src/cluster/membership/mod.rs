@@ -16,7 +16,6 @@ mod placement_test;
 mod plan_test;
 
 pub use logs::LogVoters;
-pub use member_state::{ANSWERS_WITHIN, MemberState, Policy, has_number, ordinal};
+pub use member_state::{ANSWERS_WITHIN, MemberState, Policy, ordinal};
 pub use placement::{GroupCount, Placement};
-pub use placement_warnings::quorum_risks;
 pub use plan::{MembershipChange, plan, removal_objection};

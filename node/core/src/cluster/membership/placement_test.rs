@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use proptest::prelude::*;
 
-use super::{GroupCount, MemberState, Placement, quorum_risks};
+use super::{GroupCount, LogVoters, MemberState, Placement};
 use crate::{
     ids::{Index, NodeId, SpaceId},
     state::{
@@ -425,4 +425,15 @@ proptest! {
         cluster.settle();
         prop_assert_eq!(cluster.placement().warnings(), Vec::<String>::new());
     }
+}
+
+/// A sentence for each data group that has no quorum without this node. `is_current` says whether a quorum can count on a replica.
+fn quorum_risks(
+    groups: &crate::state::data_groups::DataGroups,
+    node: NodeId,
+    is_current: impl Fn(&crate::state::data_groups::DataGroup, NodeId) -> bool,
+) -> Vec<String> {
+    let risk =
+        |group| LogVoters::of_group(group).risk_without(node, |other| is_current(group, other));
+    groups.iter().filter_map(risk).collect()
 }

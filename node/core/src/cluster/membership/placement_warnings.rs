@@ -4,11 +4,10 @@
 
 use crate::{
     cluster::membership::{
-        LogVoters, Placement,
+        Placement,
         placement::{size_of_group, staying},
     },
-    ids::NodeId,
-    state::data_groups::{DataGroup, DataGroups},
+    state::data_groups::DataGroup,
 };
 
 impl<'a> Placement<'a> {
@@ -123,15 +122,4 @@ impl<'a> Placement<'a> {
             )
         })
     }
-}
-
-/// A sentence for each data group that has no quorum without this node. `is_current` says whether a quorum can count on a replica.
-pub fn quorum_risks(
-    groups: &DataGroups,
-    node: NodeId,
-    is_current: impl Fn(&DataGroup, NodeId) -> bool,
-) -> Vec<String> {
-    let risk =
-        |group| LogVoters::of_group(group).risk_without(node, |other| is_current(group, other));
-    groups.iter().filter_map(risk).collect()
 }

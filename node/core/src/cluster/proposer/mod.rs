@@ -25,7 +25,7 @@ use crate::{
 /// The command was not taken: too many wait already, or no incarnation runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot submit the command: the proposal queue is full or stopped")]
-pub struct ProposerFull;
+pub(crate) struct ProposerFull;
 
 /// Why a proposal failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -38,12 +38,7 @@ pub enum ProposeError {
     Unknown,
 }
 
-impl ProposeError {
-    /// Any failed proposal can be repeated: apply ignores numbers that it knows.
-    pub fn is_retryable(self) -> bool {
-        true
-    }
-}
+impl ProposeError {}
 
 /// The unanswered commands of the running incarnation, in two lanes. `T` says who gets the answer to a command.
 ///
@@ -52,7 +47,7 @@ impl ProposeError {
 /// - At most [`crate::limits::BATCHES_IN_FLIGHT`] entries of a lane are under way. If one of them fails, the lane
 ///   begins again at its first unanswered command.
 #[derive(Debug)]
-pub struct Proposer<T> {
+pub(crate) struct Proposer<T> {
     retry_after: Duration,
     incarnation: Option<Incarnation>,
     lanes: [Queue<T>; 2],
@@ -62,7 +57,7 @@ pub struct Proposer<T> {
 
 impl<T> Proposer<T> {
     /// The IDs of the proposals begin at `first_id`.
-    pub fn new(timing: &Timing, first_id: u64) -> Self {
+    pub(crate) fn new(timing: &Timing, first_id: u64) -> Self {
         Self {
             retry_after: timing.retry_after,
             incarnation: None,
@@ -73,13 +68,13 @@ impl<T> Proposer<T> {
     }
 
     /// An incarnation starts; both lanes begin at number 1.
-    pub fn start(&mut self, incarnation: Incarnation) {
+    pub(crate) fn start(&mut self, incarnation: Incarnation) {
         self.stop();
         self.incarnation = Some(incarnation);
     }
 
     /// The incarnation has ended, and apply ignores its commands: all are dropped.
-    pub fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         self.incarnation = None;
         self.lanes = [Queue::default(), Queue::default()];
     }
@@ -92,7 +87,12 @@ impl<T> Proposer<T> {
     ///
     /// # Errors
     /// [`ProposerFull`] above [`PROPOSER_QUEUE`] commands or [`PROPOSER_BYTES`] in both lanes, or when stopped.
-    pub fn submit(&mut self, lane: Lane, command: Command, target: T) -> Result<(), ProposerFull> {
+    pub(crate) fn submit(
+        &mut self,
+        lane: Lane,
+        command: Command,
+        target: T,
+    ) -> Result<(), ProposerFull> {
         self.submit_within(1, lane, command, target)
     }
 
@@ -101,7 +101,7 @@ impl<T> Proposer<T> {
     ///
     /// # Errors
     /// [`ProposerFull`] above twice the bounds, or when stopped. The incarnation has to end then.
-    pub fn submit_required(
+    pub(crate) fn submit_required(
         &mut self,
         lane: Lane,
         command: Command,
@@ -111,7 +111,7 @@ impl<T> Proposer<T> {
     }
 
     /// The next entry to propose, with an ID for [`Proposer::handle_proposed`]. That of [`Lane::Liveness`] comes first.
-    pub fn poll(&mut self, now: Moment) -> Option<(u64, Arc<Entry>)> {
+    pub(crate) fn poll(&mut self, now: Moment) -> Option<(u64, Arc<Entry>)> {
         let incarnation = self.incarnation?;
         for lane in Lane::ALL {
             let queue = &mut self.lanes[place(lane)];
@@ -134,7 +134,7 @@ impl<T> Proposer<T> {
     }
 
     /// When to call [`Proposer::poll`] again if nothing else happens.
-    pub fn next_deadline(&self) -> Option<Moment> {
+    pub(crate) fn next_deadline(&self) -> Option<Moment> {
         self.lanes
             .iter()
             .filter_map(|queue| queue.next_deadline(self.retry_after))
@@ -142,7 +142,12 @@ impl<T> Proposer<T> {
     }
 
     /// The answer to a proposal. That to one that was repeated meanwhile is ignored.
-    pub fn handle_proposed(&mut self, now: Moment, id: u64, outcome: Result<Index, ProposeError>) {
+    pub(crate) fn handle_proposed(
+        &mut self,
+        now: Moment,
+        id: u64,
+        outcome: Result<Index, ProposeError>,
+    ) {
         let applied = self.applied;
         for queue in &mut self.lanes {
             match outcome {
@@ -153,12 +158,12 @@ impl<T> Proposer<T> {
     }
 
     /// This node has applied a command; who gets the answer, or `None` if it had the answer before.
-    pub fn handle_answer(&mut self, lane: Lane, sequence: u64) -> Option<T> {
+    pub(crate) fn handle_answer(&mut self, lane: Lane, sequence: u64) -> Option<T> {
         self.lanes[place(lane)].handle_answer(sequence)
     }
 
     /// For a log that this node need not apply: the next target whose command is among the first `applied` of the lane.
-    pub fn poll_applied(&mut self, lane: Lane, applied: u64) -> Option<T> {
+    pub(crate) fn poll_applied(&mut self, lane: Lane, applied: u64) -> Option<T> {
         let queue = &mut self.lanes[place(lane)];
         queue.handle_answer(queue.first().min(applied))
     }
@@ -178,14 +183,14 @@ impl<T> Proposer<T> {
     }
 
     /// This node has applied a batch that came too early: the lane begins again at its first unanswered command.
-    pub fn handle_gap(&mut self, now: Moment, lane: Lane, expected: u64) {
+    pub(crate) fn handle_gap(&mut self, now: Moment, lane: Lane, expected: u64) {
         let retry_after = self.retry_after;
         self.lanes[place(lane)].handle_gap(now, expected, retry_after);
     }
 
     /// This node has applied the log up to this index, and its answers were handled. What was committed up to there and
     /// has no answer came too early, and is sent again.
-    pub fn handle_applied(&mut self, index: Index) {
+    pub(crate) fn handle_applied(&mut self, index: Index) {
         self.applied = self.applied.max(index);
         for queue in &mut self.lanes {
             queue.handle_applied(self.applied);
@@ -228,26 +233,26 @@ impl<T> Proposer<T> {
     }
 
     /// How many commands are unanswered.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.lanes.iter().map(Queue::len).sum()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.lanes.iter().map(Queue::bytes).sum()
     }
 
     /// Whether half of the bounds is reached. Commands that can wait elsewhere should then do so, since others would be
     /// refused.
-    pub fn is_half_full(&self) -> bool {
+    pub(crate) fn is_half_full(&self) -> bool {
         self.len() >= PROPOSER_QUEUE / 2 || self.bytes() >= PROPOSER_BYTES / 2
     }
 
     /// Whether [`Self::submit`] takes this command.
-    pub fn has_room(&self, command: &Command) -> bool {
+    pub(crate) fn has_room(&self, command: &Command) -> bool {
         self.fits(1, command_size::of(command))
     }
 

@@ -105,7 +105,7 @@ pub fn encode_unsuback(out: &mut Vec<u8>, id: PacketId) {
 /// # Errors
 ///
 /// More codes than a packet can hold; `out` is then as it was.
-pub fn encode_unsuback5(
+pub(crate) fn encode_unsuback5(
     out: &mut Vec<u8>,
     id: PacketId,
     codes: &[ReasonCode],
@@ -119,7 +119,10 @@ pub fn encode_unsuback5(
 /// # Errors
 ///
 /// The reason string is too long; `out` is then as it was.
-pub fn encode_negative_ack(out: &mut Vec<u8>, ack: &NegativeAck<'_>) -> Result<(), EncodeError> {
+pub(crate) fn encode_negative_ack(
+    out: &mut Vec<u8>,
+    ack: &NegativeAck<'_>,
+) -> Result<(), EncodeError> {
     let [high, low] = ack.packet_id.value().to_be_bytes();
     let head = [high, low, ack.reason.code.0];
     if ack.reason.text.is_empty() {

@@ -34,7 +34,7 @@ impl<'a> Frame<'a> {
 
     /// As [`Self::decode`] if the packet is a PUBLISH, without the copy into a [`Packet`].
     #[inline]
-    pub fn decode_publish(&self, version: Version) -> Option<Result<Publish<'a>, Error>> {
+    pub(crate) fn decode_publish(&self, version: Version) -> Option<Result<Publish<'a>, Error>> {
         if self.first_byte >> 4 != Kind::Publish as u8 {
             return None;
         }
@@ -46,7 +46,7 @@ impl<'a> Frame<'a> {
 
     /// The identifier, if the packet is a PUBACK in the short form that all versions share.
     #[inline]
-    pub fn short_puback(&self) -> Option<PacketId> {
+    pub(crate) fn short_puback(&self) -> Option<PacketId> {
         let is_short = self.first_byte == Kind::Puback.first_byte() && self.len == 4;
         let id = <[u8; 2]>::try_from(self.body).ok().filter(|_| is_short)?;
         PacketId::new(u16::from_be_bytes(id))

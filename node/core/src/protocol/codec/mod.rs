@@ -34,9 +34,9 @@ mod roundtrip_test;
 mod rules_test;
 
 pub use ack::{
-    NegativeAck, encode_negative_ack, encode_puback, encode_pubcomp, encode_pubrec, encode_pubrel,
-    encode_unsuback, encode_unsuback5,
+    NegativeAck, encode_puback, encode_pubcomp, encode_pubrec, encode_pubrel, encode_unsuback,
 };
+pub(crate) use ack::{encode_negative_ack, encode_unsuback5};
 pub use connack::{Connack, Connack5, ConnackCode, encode_connack, encode_connack5};
 pub use connect::{Connect, Will, encode_connect};
 pub use disconnect::{Disconnect5, encode_disconnect, encode_disconnect5};
@@ -47,13 +47,12 @@ pub use kind::Kind;
 pub use packet_id::PacketId;
 pub use properties::{Properties, Property, Value, encode_properties};
 pub use property_id::PropertyId;
-pub use publish::{
-    EncodedHead, Publish, PublishHead, PublishProperties, encode_publish, encode_publish_head,
-    patch_packet_id, topic_of_head,
-};
+pub(crate) use publish::{EncodedHead, encode_publish_head, topic_of_head};
+pub use publish::{Publish, PublishHead, PublishProperties, encode_publish, patch_packet_id};
 pub use qos::QoS;
 pub use reason_code::{Reason, ReasonCode};
-pub use suback::{Suback, SubackCode, SubackCodes, encode_suback, encode_suback5};
+pub(crate) use suback::encode_suback5;
+pub use suback::{Suback, SubackCode, SubackCodes, encode_suback};
 pub use subscribe::{
     RetainHandling, Subscribe, SubscriptionOptions, encode_subscribe, encode_subscribe5,
 };

@@ -41,7 +41,7 @@ impl PacketId {
 
     /// How often [`Self::next`] leads from this one to `other`.
     #[must_use]
-    pub fn steps_to(self, other: Self) -> u32 {
+    pub(crate) fn steps_to(self, other: Self) -> u32 {
         (u32::from(other.value()) + 65_535 - u32::from(self.value())) % 65_535
     }
 }

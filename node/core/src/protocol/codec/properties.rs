@@ -264,7 +264,7 @@ impl<'a> Reason<'a> {
     }
 
     /// The Reason String as a property.
-    pub fn property(self) -> Option<Property<'a>> {
+    pub(crate) fn property(self) -> Option<Property<'a>> {
         (!self.text.is_empty()).then_some((PropertyId::ReasonString, Value::Text(self.text)))
     }
 }

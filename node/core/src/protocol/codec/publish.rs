@@ -169,7 +169,7 @@ pub fn encode_publish(
 ///
 /// As [`encode_publish`].
 #[inline]
-pub fn encode_publish_head(
+pub(crate) fn encode_publish_head(
     out: &mut Vec<u8>,
     head: &PublishHead<'_>,
     payload_len: usize,
@@ -205,7 +205,7 @@ pub fn encode_publish_head(
 /// The parts of an MQTT 5 PUBLISH that [`encode_publish`] or [`encode_publish_head`] wrote, to be changed for one receiver
 /// without validating them again.
 #[derive(Debug, Clone, Copy)]
-pub struct EncodedHead<'a> {
+pub(crate) struct EncodedHead<'a> {
     first_byte: u8,
     /// Empty to send only the alias.
     pub topic: &'a str,
@@ -218,7 +218,7 @@ pub struct EncodedHead<'a> {
 }
 
 /// The topic name in the head of a PUBLISH of any version.
-pub fn topic_of_head(head: &[u8]) -> Option<&str> {
+pub(crate) fn topic_of_head(head: &[u8]) -> Option<&str> {
     let (mut reader, field) = (Reader::new(head), Field::Properties);
     reader.byte(field).ok()?;
     reader.varint(field).ok()?;
@@ -226,7 +226,7 @@ pub fn topic_of_head(head: &[u8]) -> Option<&str> {
 }
 
 impl<'a> EncodedHead<'a> {
-    pub fn split(head: &'a [u8]) -> Option<Self> {
+    pub(crate) fn split(head: &'a [u8]) -> Option<Self> {
         let (mut reader, field) = (Reader::new(head), Field::Properties);
         let first_byte = reader.byte(field).ok()?;
         reader.varint(field).ok()?;
@@ -247,7 +247,7 @@ impl<'a> EncodedHead<'a> {
     }
 
     /// Appends the packet; the caller sends `shared_len` more bytes of payload behind it.
-    pub fn write(&self, out: &mut Vec<u8>, packet_id: Option<PacketId>, shared_len: usize) {
+    pub(crate) fn write(&self, out: &mut Vec<u8>, packet_id: Option<PacketId>, shared_len: usize) {
         let replaced = self.expiry.map_or(0, |_| EXPIRY_BYTES);
         let head = PublishHead {
             dup: self.first_byte & DUP != 0,

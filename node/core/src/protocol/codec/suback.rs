@@ -22,7 +22,7 @@ pub enum SubackCode {
 impl SubackCode {
     /// Reads the byte of the wire; `None` for a reserved one.
     #[must_use]
-    pub const fn from_byte(byte: u8) -> Option<Self> {
+    pub(crate) const fn from_byte(byte: u8) -> Option<Self> {
         match (byte, QoS::from_bits(byte)) {
             (FAILURE, _) => Some(Self::Failure),
             (_, Some(qos)) => Some(Self::Granted(qos)),
@@ -32,7 +32,7 @@ impl SubackCode {
 
     /// The byte of the wire before MQTT 5.
     #[must_use]
-    pub const fn byte(self) -> u8 {
+    pub(crate) const fn byte(self) -> u8 {
         match self {
             Self::Granted(qos) => qos.bits(),
             Self::Failure | Self::Refused(_) => FAILURE,
@@ -128,7 +128,7 @@ pub fn encode_suback(
 /// # Errors
 ///
 /// More codes or a longer property than a packet can hold; `out` is then as it was.
-pub fn encode_suback5<'a>(
+pub(crate) fn encode_suback5<'a>(
     out: &mut Vec<u8>,
     packet_id: PacketId,
     codes: &[SubackCode],

@@ -33,7 +33,7 @@ pub struct SubscriptionOptions {
 impl SubscriptionOptions {
     /// Whether the PUBLISH packets for this subscription differ from those for others.
     #[inline]
-    pub fn changes_packets(self) -> bool {
+    pub(crate) fn changes_packets(self) -> bool {
         self.retain_as_published || self.id.is_some()
     }
 }

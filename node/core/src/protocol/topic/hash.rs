@@ -11,7 +11,7 @@ use siphasher::sip::SipHasher13;
 
 /// The secret of the hash tables of one process.
 #[derive(Clone, Copy)]
-pub struct HashKey {
+pub(crate) struct HashKey {
     first: u64,
     second: u64,
 }
@@ -19,14 +19,14 @@ pub struct HashKey {
 impl HashKey {
     /// Makes a key of 128 random bits.
     #[must_use]
-    pub const fn new(first: u64, second: u64) -> Self {
+    pub(crate) const fn new(first: u64, second: u64) -> Self {
         Self { first, second }
     }
 
     /// Hashes bytes.
     #[inline]
     #[must_use]
-    pub fn hash(self, bytes: &[u8]) -> u64 {
+    pub(crate) fn hash(self, bytes: &[u8]) -> u64 {
         SipHasher13::new_with_keys(self.first, self.second).hash(bytes)
     }
 }

@@ -24,7 +24,9 @@ mod trie_test;
 
 pub use error::Error;
 pub use filter::TopicFilter;
-pub use hash::{HashKey, KeyedHasher};
+pub(crate) use hash::HashKey;
+pub use hash::KeyedHasher;
 pub use name::TopicName;
-pub use table::{FilterTable, Handle, Insertion, MAX_LOCAL_TARGETS, Removal, TableFull};
-pub use trie::Trie;
+pub(crate) use table::FilterTable;
+pub use table::{Handle, Removal};
+pub(crate) use trie::Trie;

@@ -37,7 +37,8 @@ impl TopicName {
     }
 
     /// The levels: at least one; each may be empty, and `/` parts them.
-    pub fn levels(&self) -> impl Iterator<Item = &str> {
+    #[cfg(test)]
+    pub(crate) fn levels(&self) -> impl Iterator<Item = &str> {
         self.0.split('/')
     }
 }

@@ -15,14 +15,14 @@ use super::{HashKey, TopicFilter, Trie};
 /// The most targets in one table. It bounds the memory of one shard's subscriptions to about 1 GiB
 /// when every filter is its own (about 250 B each), which is enough for 100,000 sessions of 40 filters;
 /// above it a SUBSCRIBE is refused with 0x80.
-pub const MAX_LOCAL_TARGETS: usize = 4 << 20;
+pub(crate) const MAX_LOCAL_TARGETS: usize = 4 << 20;
 
 /// Filters and the targets of each; `T` is small: a session's slot and the subscription in it.
 ///
 /// Invariants: an entry has at least one target; it is named once, by `exact` or by `trie`, and by
 /// `trie` if it has a wildcard; each handle points to the place of its target, and the place back to
 /// the handle.
-pub struct FilterTable<T, S = HashKey> {
+pub(crate) struct FilterTable<T, S = HashKey> {
     hasher: S,
     /// Hash of a filter to its entry. Where two have the same hash, the second lies in `trie`.
     exact: Exact,
@@ -38,7 +38,7 @@ pub struct Handle(Key);
 
 /// What [`FilterTable::insert`] did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Insertion {
+pub(crate) struct Insertion {
     /// For [`FilterTable::remove`].
     pub handle: Handle,
     /// Whether the filter had no target before: the shard's interest in it begins.
@@ -57,7 +57,7 @@ pub struct Removal<T> {
 /// The table holds [`MAX_LOCAL_TARGETS`]; a later try may succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the shard has reached its limit of {MAX_LOCAL_TARGETS} subscriptions")]
-pub struct TableFull;
+pub(crate) struct TableFull;
 
 struct Entry<T> {
     filter: TopicFilter,
@@ -73,7 +73,7 @@ struct Place {
 impl<T: Copy, S: BuildHasher> FilterTable<T, S> {
     /// Makes an empty one. The hasher is keyed, since clients choose the filters.
     #[must_use]
-    pub fn new(hasher: S) -> Self {
+    pub(crate) fn new(hasher: S) -> Self {
         Self {
             hasher,
             exact: Exact::new(),
@@ -85,18 +85,19 @@ impl<T: Copy, S: BuildHasher> FilterTable<T, S> {
 
     /// How many targets, counted once a filter.
     #[must_use]
-    pub const fn len(&self) -> usize {
+    pub(crate) const fn len(&self) -> usize {
         self.places.len()
     }
 
     /// Whether there is no target.
     #[must_use]
-    pub const fn is_empty(&self) -> bool {
+    pub(crate) const fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     #[must_use]
-    pub const fn filters(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) const fn filters(&self) -> usize {
         self.entries.len()
     }
 
@@ -106,7 +107,7 @@ impl<T: Copy, S: BuildHasher> FilterTable<T, S> {
     /// Returns the work done, in the terms of [`Trie::find`], to be charged to the round's limit;
     /// what the targets cost is the caller's to count.
     #[inline]
-    pub fn find(&self, name: &str, mut visit: impl FnMut(&[T])) -> usize {
+    pub(crate) fn find(&self, name: &str, mut visit: impl FnMut(&[T])) -> usize {
         if let Some((_, entry)) = self.exact(self.hasher.hash_one(name), name) {
             visit(entry.targets.as_slice());
         }
@@ -133,7 +134,11 @@ impl<T: Copy, S: BuildHasher> FilterTable<T, S> {
     /// # Errors
     ///
     /// [`TableFull`] at [`MAX_LOCAL_TARGETS`].
-    pub fn insert(&mut self, filter: &TopicFilter, target: T) -> Result<Insertion, TableFull> {
+    pub(crate) fn insert(
+        &mut self,
+        filter: &TopicFilter,
+        target: T,
+    ) -> Result<Insertion, TableFull> {
         if self.len() >= MAX_LOCAL_TARGETS {
             return Err(TableFull);
         }
@@ -176,14 +181,15 @@ impl<T: Copy, S: BuildHasher> FilterTable<T, S> {
 
     /// Puts another target in the place of one, as when a client subscribes again at another QoS
     /// [MQTT-3.8.4-3]. Returns the one that was there; `None` if the handle is of the past.
-    pub fn replace(&mut self, handle: Handle, target: T) -> Option<T> {
+    #[cfg(test)]
+    pub(crate) fn replace(&mut self, handle: Handle, target: T) -> Option<T> {
         let place = *self.places.get(handle.0)?;
         let present = self.entries.at_mut(place.entry)?.targets.at_mut(place.at)?;
         Some(std::mem::replace(present, target))
     }
 
     /// Removes a target without searching for it. `None` if the handle is of the past.
-    pub fn remove(&mut self, handle: Handle) -> Option<Removal<T>> {
+    pub(crate) fn remove(&mut self, handle: Handle) -> Option<Removal<T>> {
         let place = self.places.remove(handle.0)?;
         let entry = self.entries.at_mut(place.entry)?;
         let taken = entry.targets.swap_remove(place.at)?;

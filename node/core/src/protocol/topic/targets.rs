@@ -33,6 +33,7 @@ impl<T: Copy> Targets<T> {
         }
     }
 
+    #[cfg(test)]
     pub(super) fn at_mut(&mut self, at: u32) -> Option<&mut T> {
         match self {
             Self::One(target, _) => Some(target),

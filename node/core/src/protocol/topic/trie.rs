@@ -15,7 +15,7 @@ use super::node::Branch;
 /// Invariants: a filter that is taken out leaves no empty node behind; the depth of nodes is
 /// bounded, so that dropping one needs little stack.
 #[derive(Clone)]
-pub struct Trie<V: Clone> {
+pub(crate) struct Trie<V: Clone> {
     root: Arc<Branch<V>>,
     len: usize,
 }
@@ -23,7 +23,7 @@ pub struct Trie<V: Clone> {
 impl<V: Clone> Trie<V> {
     /// Makes an empty one.
     #[must_use]
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             root: Arc::new(Branch::new()),
             len: 0,
@@ -31,19 +31,20 @@ impl<V: Clone> Trie<V> {
     }
 
     #[must_use]
-    pub const fn len(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) const fn len(&self) -> usize {
         self.len
     }
 
     /// Whether there is no filter.
     #[must_use]
-    pub const fn is_empty(&self) -> bool {
+    pub(crate) const fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// The value of exactly this filter.
     #[must_use]
-    pub fn get(&self, filter: &TopicFilter) -> Option<&V> {
+    pub(crate) fn get(&self, filter: &TopicFilter) -> Option<&V> {
         self.root.get_root(filter.as_str())
     }
 
@@ -53,13 +54,17 @@ impl<V: Clone> Trie<V> {
     /// Returns the work done: nodes visited and levels compared. It is at most 1 and, for each
     /// filter, 1 and its levels, so a bound on the levels of all filters bounds every match.
     #[inline]
-    pub fn find(&self, name: &str, mut visit: impl FnMut(&V)) -> usize {
+    pub(crate) fn find(&self, name: &str, mut visit: impl FnMut(&V)) -> usize {
         self.root.find_root(name, &mut visit)
     }
 
     /// Gives a filter a new value made of its present one; `None` stands for no such filter, both
     /// as argument and as answer.
-    pub fn update(&mut self, filter: &TopicFilter, change: impl FnOnce(Option<V>) -> Option<V>) {
+    pub(crate) fn update(
+        &mut self,
+        filter: &TopicFilter,
+        change: impl FnOnce(Option<V>) -> Option<V>,
+    ) {
         let len = &mut self.len;
         Arc::make_mut(&mut self.root).update_root(filter.as_str(), |before| {
             *len -= usize::from(before.is_some());
@@ -70,7 +75,7 @@ impl<V: Clone> Trie<V> {
     }
 
     /// Gives a filter a value and returns the one it had.
-    pub fn insert(&mut self, filter: &TopicFilter, value: V) -> Option<V> {
+    pub(crate) fn insert(&mut self, filter: &TopicFilter, value: V) -> Option<V> {
         let mut before = None;
         self.update(filter, |present| {
             before = present;
@@ -80,7 +85,7 @@ impl<V: Clone> Trie<V> {
     }
 
     /// Takes a filter out and returns its value.
-    pub fn remove(&mut self, filter: &TopicFilter) -> Option<V> {
+    pub(crate) fn remove(&mut self, filter: &TopicFilter) -> Option<V> {
         let mut before = None;
         self.update(filter, |present| {
             before = present;

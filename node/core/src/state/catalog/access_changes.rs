@@ -21,7 +21,7 @@ use crate::{
 
 /// What an edit did.
 #[derive(Debug, Default)]
-pub struct AccessChange {
+pub(crate) struct AccessChange {
     pub is_changed: bool,
     pub revoked: Vec<RevokedAccess>,
     /// New resources.
@@ -30,7 +30,7 @@ pub struct AccessChange {
 
 /// A record of a snapshot. New kinds go to the end.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum AccessRecord {
+pub(crate) enum AccessRecord {
     Identity(ResourceId, Arc<Identity>),
     Role(SpaceId, Arc<UserRole>),
     Issuer(SpaceId, Arc<Issuer>),
@@ -50,7 +50,7 @@ impl Catalog {
     ///
     /// # Errors
     /// What it names is missing, taken, in use or stale, or a limit is reached.
-    pub fn edit_access(
+    pub(crate) fn edit_access(
         &mut self,
         edit: &AccessEdit,
         version: LogPosition,

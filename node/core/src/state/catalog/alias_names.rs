@@ -14,7 +14,7 @@ use crate::{
 
 /// A topic of a device, which aliases may name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DeviceTopic<'t> {
+pub(crate) struct DeviceTopic<'t> {
     topic: &'t str,
     device: ResourceId,
     reader: Actor,
@@ -22,7 +22,7 @@ pub struct DeviceTopic<'t> {
 
 impl<'t> DeviceTopic<'t> {
     /// Reads a canonical topic; `None` if it is not one of a device that anybody may read.
-    pub fn read(topic: &'t str) -> Option<Self> {
+    pub(crate) fn read(topic: &'t str) -> Option<Self> {
         let (id, rest) = topic.strip_prefix("$devices/")?.split_once('/')?;
         let kind = rest.split_once('/').map_or(rest, |(kind, _)| kind);
         let device = id.parse().ok()?;
@@ -39,13 +39,13 @@ impl<'t> DeviceTopic<'t> {
     }
 
     /// Who of its space may read it.
-    pub fn reader(&self) -> Actor {
+    pub(crate) fn reader(&self) -> Actor {
         self.reader
     }
 
     /// Its names by the aliases of its device, each in two parts to be written one behind the other. One that is
     /// longer than a topic can be is left out.
-    pub fn names<'a>(&self, catalog: &'a Catalog) -> impl Iterator<Item = [&'t str; 2]>
+    pub(crate) fn names<'a>(&self, catalog: &'a Catalog) -> impl Iterator<Item = [&'t str; 2]>
     where
         'a: 't,
     {
@@ -60,7 +60,7 @@ impl<'t> DeviceTopic<'t> {
 
 /// Whether the name without `$` of a canonical topic begins with an alias of its registry, so that it does not mean
 /// that topic now.
-pub fn is_plain_name_taken(space: &SpaceId, topic: &str, catalog: &Catalog) -> bool {
+pub(crate) fn is_plain_name_taken(space: &SpaceId, topic: &str, catalog: &Catalog) -> bool {
     match (space, topic.strip_prefix('$')) {
         (SpaceId::Registry(registry), Some(plain)) => catalog.resolve(registry, plain).is_some(),
         _ => false,
@@ -70,7 +70,7 @@ pub fn is_plain_name_taken(space: &SpaceId, topic: &str, catalog: &Catalog) -> b
 /// The aliases of a registry by which a filter may match something that its principal may read, those after `after`
 /// (`None`: from the first), in order, each with what it stands for. The last one that was looked at is always there,
 /// so that a caller can go on behind it; it stands for nothing if it does not match.
-pub fn readable<'a>(
+pub(crate) fn readable<'a>(
     principal: &Principal,
     filter: &TopicFilter,
     after: Option<&str>,
@@ -104,7 +104,7 @@ pub fn readable<'a>(
 }
 
 /// The name of a stored topic by an alias, if the filter matches it and its principal may read it so.
-pub fn name_of<'t>(
+pub(crate) fn name_of<'t>(
     principal: &Principal,
     filter: &TopicFilter,
     alias: &'t str,

@@ -78,7 +78,7 @@ impl Catalog {
     ///
     /// # Errors
     /// As [`Catalog::create`].
-    pub fn restore(&mut self, resource: Resource) -> Result<(), Conflict> {
+    pub(crate) fn restore(&mut self, resource: Resource) -> Result<(), Conflict> {
         let id = resource.id;
         if self.resources.contains_key(&id) {
             return Err(Conflict::IdTaken);
@@ -152,7 +152,7 @@ impl Catalog {
     ///
     /// # Errors
     /// When it is gone, being deleted or not of the expected version, or a name or an alias are taken.
-    pub fn update(
+    pub(crate) fn update(
         &mut self,
         id: ResourceId,
         expected: LogPosition,
@@ -289,7 +289,7 @@ impl Catalog {
     ///
     /// # Errors
     /// When the principal has no such password.
-    pub fn remove_password(
+    pub(crate) fn remove_password(
         &mut self,
         owner: ResourceId,
         password: ResourceId,
@@ -329,7 +329,7 @@ impl Catalog {
     ///
     /// # Errors
     /// When the principal has no such certificate.
-    pub fn remove_certificate(
+    pub(crate) fn remove_certificate(
         &mut self,
         owner: ResourceId,
         fingerprint: Fingerprint,
@@ -354,7 +354,11 @@ impl Catalog {
     ///
     /// # Errors
     /// When there is no such registry, or it has `MAX_EXPORTS` already.
-    pub fn add_export(&mut self, registry: ResourceId, export: Export) -> Result<(), Conflict> {
+    pub(crate) fn add_export(
+        &mut self,
+        registry: ResourceId,
+        export: Export,
+    ) -> Result<(), Conflict> {
         let present = self.live(registry)?;
         if !matches!(present.parent, ResourceParent::Registry(_)) {
             return Err(Conflict::NotFound);
@@ -370,7 +374,7 @@ impl Catalog {
     ///
     /// # Errors
     /// When the registry has no such export.
-    pub fn remove_export(
+    pub(crate) fn remove_export(
         &mut self,
         registry: ResourceId,
         export: ResourceId,

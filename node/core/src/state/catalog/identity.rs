@@ -117,7 +117,7 @@ pub struct UserRole {
 }
 
 impl UserRole {
-    pub const READ_ONLY: &str = "readonly";
+    pub(crate) const READ_ONLY: &str = "readonly";
     pub const READ_WRITE: &str = "readwrite";
 
     /// The roles that every space has. Apply uses their rules, so changing them needs a feature level.

@@ -166,7 +166,7 @@ impl fmt::Debug for ServiceTrust {
 }
 
 impl IssuerOptions {
-    pub fn is_default(&self) -> bool {
+    pub(crate) fn is_default(&self) -> bool {
         *self == Self::default()
     }
 

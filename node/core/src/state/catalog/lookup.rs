@@ -110,7 +110,7 @@ impl Catalog {
     }
 
     /// Whether the groups of this space keep the messages of one device, or one publisher, in order across their members.
-    pub fn orders_groups(&self, space: &SpaceId) -> bool {
+    pub(crate) fn orders_groups(&self, space: &SpaceId) -> bool {
         let (SpaceId::Registry(id) | SpaceId::Broker(id)) = space;
         let resource = self.resources.get(id);
         let label = resource.and_then(|resource| resource.settings.labels.get(GROUP_ORDER_LABEL));
@@ -208,7 +208,7 @@ impl Catalog {
     }
 
     /// As [`Catalog::resolve`]: the alias itself, its device, its prefix.
-    pub fn alias_at_start(
+    pub(crate) fn alias_at_start(
         &self,
         registry: &ResourceId,
         topic: &str,
@@ -238,7 +238,7 @@ impl Catalog {
     }
 
     /// What is being deleted.
-    pub fn deleting(&self) -> impl Iterator<Item = ResourceId> {
+    pub(crate) fn deleting(&self) -> impl Iterator<Item = ResourceId> {
         self.deleting.iter().copied()
     }
 

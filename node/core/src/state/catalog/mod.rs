@@ -42,10 +42,10 @@ mod topic_form;
 mod topic_names;
 mod user_limits;
 
-pub use access_changes::{AccessChange, AccessRecord};
+pub(crate) use access_changes::AccessRecord;
 pub use access_edit::{AccessEdit, IdentityUpdate};
 pub use alias_index::AliasedTopic;
-pub use alias_names::{DeviceTopic, is_plain_name_taken, name_of, readable};
+pub(crate) use alias_names::{DeviceTopic, is_plain_name_taken, name_of, readable};
 pub use catalog::{Catalog, Creation};
 pub use change::{Change, Edit, RevokedAccess};
 pub use conflict::Conflict;
@@ -76,14 +76,13 @@ pub use topic_names::TopicNames;
 pub use user_limits::UserLimits;
 
 pub use crate::limits::labels::{
-    FULL_QUEUE_LABEL, GROUP_ACK_TIMEOUT_LABEL, GROUP_ORDER_LABEL, HOLD_PUBLISHERS, PARTITIONED,
-    SPOOLS_LABEL, check_label,
+    FULL_QUEUE_LABEL, GROUP_ORDER_LABEL, HOLD_PUBLISHERS, PARTITIONED, SPOOLS_LABEL, check_label,
 };
 
 /// The label of a registry or broker that says what becomes of a denied publish of a user.
-pub const ON_DENIED_LABEL: &str = "mainstay-on-denied";
+pub(crate) const ON_DENIED_LABEL: &str = "mainstay-on-denied";
 /// Its value for [`Catalog::ignores_denied`]; with any other the publish is refused.
-pub const IGNORE_DENIED: &str = "ignore";
+pub(crate) const IGNORE_DENIED: &str = "ignore";
 
 /// The kinds of topics that a device has: the part behind its ID.
 pub(crate) const EVENTS: &str = "events";

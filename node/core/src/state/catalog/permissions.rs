@@ -39,7 +39,11 @@ pub struct Decision<'a> {
 
 impl Catalog {
     /// `None` unless the principal is a user. One that does not exist may do nothing.
-    pub fn permissions(&self, principal: &Principal, client_id: &ClientId) -> Option<Permissions> {
+    pub(crate) fn permissions(
+        &self,
+        principal: &Principal,
+        client_id: &ClientId,
+    ) -> Option<Permissions> {
         let Actor::User(id) = &principal.actor else {
             return None;
         };
@@ -72,7 +76,7 @@ impl Catalog {
 
 impl Permissions {
     /// Whether neither the user nor its roles have been replaced. Cheap; may be `false` for equal ones.
-    pub fn is_same(&self, other: &Self) -> bool {
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.identity, &other.identity)
             && self
                 .roles
@@ -82,7 +86,7 @@ impl Permissions {
     }
 
     /// For another client of the same user.
-    pub fn set_client_id(&mut self, client_id: &ClientId) {
+    pub(crate) fn set_client_id(&mut self, client_id: &ClientId) {
         self.client_id.clone_from(client_id);
     }
 
@@ -168,7 +172,7 @@ impl Permissions {
     }
 
     /// As [`Self::allows`] for reading, given the name under which the client gets a message.
-    pub fn allows_name(&self, space: &SpaceId, name: &str, catalog: &Catalog) -> bool {
+    pub(crate) fn allows_name(&self, space: &SpaceId, name: &str, catalog: &Catalog) -> bool {
         let canonical = match space {
             SpaceId::Registry(registry) if !name.starts_with('$') => {
                 match catalog.resolve(registry, name) {
@@ -191,12 +195,12 @@ impl Permissions {
     }
 
     /// Whether some topics of a filter may be read: an allow rule overlaps it before a deny rule covers it.
-    pub fn decide_any(&self, filter: &TopicFilter) -> Option<Decision<'_>> {
+    pub(crate) fn decide_any(&self, filter: &TopicFilter) -> Option<Decision<'_>> {
         self.decide_filter(filter, true, PacketFlags::default())
     }
 
     /// Whether all topics of a filter may be read: an allow rule covers it before a deny rule overlaps it.
-    pub fn decide_all(&self, filter: &TopicFilter) -> Option<Decision<'_>> {
+    pub(crate) fn decide_all(&self, filter: &TopicFilter) -> Option<Decision<'_>> {
         self.decide_filter(filter, false, PacketFlags::default())
     }
 
@@ -278,7 +282,7 @@ impl Permissions {
     }
 
     /// The `join` rule for a group. Without one, the user may join unless the group is reserved.
-    pub fn decide_join(&self, group: &str) -> Option<Decision<'_>> {
+    pub(crate) fn decide_join(&self, group: &str) -> Option<Decision<'_>> {
         self.first(RuleAction::Join, |rule| rule.filter.as_str() == group)
     }
 
@@ -291,7 +295,7 @@ impl Permissions {
     }
 
     /// Clients for which this writes the same may read the same topics.
-    pub fn hash_read_rules(&self, hasher: &mut impl Hasher) {
+    pub(crate) fn hash_read_rules(&self, hasher: &mut impl Hasher) {
         let values = self.values();
         self.first(RuleAction::Read, |rule| {
             let applies = rule.applies_with(PacketFlags::default());

@@ -19,7 +19,10 @@ impl Reservations {
     }
 
     /// The spaces in which a group was reserved or released since `earlier`, possibly repeated.
-    pub fn changed_spaces<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = SpaceId> + 'a {
+    pub(crate) fn changed_spaces<'a>(
+        &'a self,
+        earlier: &'a Self,
+    ) -> impl Iterator<Item = SpaceId> + 'a {
         earlier.0.diff(&self.0).filter_map(|item| match item {
             DiffItem::Add((space, _), _) | DiffItem::Remove((space, _), _) => Some(*space),
             DiffItem::Update { .. } => None,

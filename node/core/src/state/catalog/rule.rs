@@ -185,7 +185,7 @@ impl Rule {
         self.filter.condition != RuleCondition::default()
     }
 
-    pub fn condition(&self) -> RuleCondition {
+    pub(crate) fn condition(&self) -> RuleCondition {
         self.filter.condition
     }
 

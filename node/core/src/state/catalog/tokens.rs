@@ -220,7 +220,7 @@ impl Tokens {
     ///
     /// # Errors
     /// When its ID or name are taken, or there are too many.
-    pub fn add_account(&mut self, account: ServiceAccount) -> Result<bool, Conflict> {
+    pub(crate) fn add_account(&mut self, account: ServiceAccount) -> Result<bool, Conflict> {
         if let Some(present) = self.accounts.get(&account.id) {
             return if **present == account {
                 Ok(false)
@@ -246,7 +246,7 @@ impl Tokens {
     ///
     /// # Errors
     /// When there is none.
-    pub fn remove_account(&mut self, id: ResourceId) -> Result<(), Conflict> {
+    pub(crate) fn remove_account(&mut self, id: ResourceId) -> Result<(), Conflict> {
         match self.accounts.remove(&id) {
             Some(_) => Ok(()),
             None => Err(Conflict::NotFound),

@@ -20,7 +20,7 @@ impl TopicForm {
     pub const ALL: [Self; 4] = [Self::Canonical, Self::Plain, Self::Me, Self::Alias];
 
     /// Those in which a topic has a name by itself.
-    pub const OWN: [Self; 3] = [Self::Canonical, Self::Plain, Self::Me];
+    pub(crate) const OWN: [Self; 3] = [Self::Canonical, Self::Plain, Self::Me];
 
     /// The name of a canonical topic in this form, in two parts to be written one behind the other. In that of an
     /// alias it has none by itself: see [`super::DeviceTopic::names`].

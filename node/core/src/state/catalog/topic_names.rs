@@ -34,7 +34,7 @@ impl<'t> TopicNames<'t> {
         self.topic
     }
 
-    pub fn aliases(&self) -> &[String] {
+    pub(crate) fn aliases(&self) -> &[String] {
         &self.aliases
     }
 

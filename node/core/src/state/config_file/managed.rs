@@ -69,7 +69,7 @@ pub enum Deferral {
 
 /// A record of a snapshot. New kinds go to the end.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Record {
+pub(crate) enum Record {
     Listed(ObjectKey, OmittedKeys),
     Pruned(SpaceId),
     Edited(ObjectKey, Arc<HandEdit>),

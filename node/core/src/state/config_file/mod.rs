@@ -8,7 +8,8 @@ mod watched_file;
 
 pub(crate) use command::FileLock;
 pub use command::{FileCommand, ObjectChange};
-pub use managed::{Deferral, FileDevice, HandEdit, ManagedObjects, Record};
+pub(crate) use managed::Record;
+pub use managed::{Deferral, FileDevice, HandEdit, ManagedObjects};
 pub use object::{ObjectKey, ObjectValues, OmittedKeys};
 pub use watched_file::{
     AppliedVersion, Digest, FileCopy, NodeFile, NodeReport, Start, VersionState, WatchedFile,

@@ -113,7 +113,7 @@ impl ObjectKey {
     }
 
     /// Whether `prune = true` deletes it, if it exists and the file does not list it.
-    pub fn is_prunable(&self, catalog: &Catalog) -> bool {
+    pub(crate) fn is_prunable(&self, catalog: &Catalog) -> bool {
         match self {
             Self::Resource(..) | Self::Connection(..) => false,
             Self::User(..) => self

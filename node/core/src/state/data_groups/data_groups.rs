@@ -106,7 +106,7 @@ pub enum Record {
 
 impl DataGroup {
     /// The consumer's replica has been retired, so it has to stop and resign, even if the replica is kept after all.
-    pub fn is_resigning(&self) -> bool {
+    pub(crate) fn is_resigning(&self) -> bool {
         self.consumer_since == u64::MAX
     }
 }
@@ -191,7 +191,7 @@ impl DataGroups {
     }
 
     /// The partitions that were reported to hold publishers.
-    pub fn held(&self) -> impl Iterator<Item = PartitionId> {
+    pub(crate) fn held(&self) -> impl Iterator<Item = PartitionId> {
         self.held.iter().copied()
     }
 
@@ -200,13 +200,13 @@ impl DataGroups {
     }
 
     /// Whether no node may append to a spool now.
-    pub fn is_switching(&self, spool: SpoolId) -> bool {
+    pub(crate) fn is_switching(&self, spool: SpoolId) -> bool {
         self.switch()
             .is_some_and(|switch| switch.spools.contains(&spool))
     }
 
     /// The share of [`Relay::MAX_BYTES`] that each group has.
-    pub fn relay_limit(&self) -> usize {
+    pub(crate) fn relay_limit(&self) -> usize {
         Relay::MAX_BYTES / self.groups.len().max(1)
     }
 
@@ -294,7 +294,7 @@ impl DataGroups {
 
     /// # Errors
     /// The rule that the record breaks.
-    pub fn restore(&mut self, record: Record) -> Result<(), &'static str> {
+    pub(crate) fn restore(&mut self, record: Record) -> Result<(), &'static str> {
         match record {
             Record::Totals(totals) => self.totals = totals,
             Record::Group(mut group, first) => {

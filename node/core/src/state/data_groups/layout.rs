@@ -35,7 +35,7 @@ impl Layout {
     }
 
     /// Oldest first.
-    pub fn partitions(self, spool: SpoolId) -> impl Iterator<Item = PartitionId> {
+    pub(crate) fn partitions(self, spool: SpoolId) -> impl Iterator<Item = PartitionId> {
         let generations = self.former.into_iter().chain([self.current]);
         generations.flat_map(move |generation| generation.ids(spool))
     }

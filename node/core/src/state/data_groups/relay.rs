@@ -78,7 +78,7 @@ impl Relayed {
 impl Relay {
     /// Records that a group has not taken stay in the memory of every node. Above this, for all groups together,
     /// further ones are dropped and counted.
-    pub const MAX_BYTES: usize = 256 * 1024 * 1024;
+    pub(crate) const MAX_BYTES: usize = 256 * 1024 * 1024;
 
     pub(super) fn starting_at(first: u64) -> Self {
         Self {
@@ -105,7 +105,7 @@ impl Relay {
         self.commands.range(offset..).map(|(_, command)| command)
     }
 
-    pub fn push(&mut self, command: Relayed) {
+    pub(crate) fn push(&mut self, command: Relayed) {
         self.bytes += command.bytes();
         self.commands.insert(self.end, command);
         self.end += 1;

@@ -85,7 +85,7 @@ impl Replicas {
     }
 
     /// How many voters have a replica on a node that `is_present`, and how many there are.
-    pub fn count_voters(&self, is_present: impl Fn(NodeId) -> bool) -> (usize, usize) {
+    pub(crate) fn count_voters(&self, is_present: impl Fn(NodeId) -> bool) -> (usize, usize) {
         let nodes = self.all.iter().map(|replica| replica.node);
         let present = nodes.filter(|node| self.is_voter(*node) && is_present(*node));
         (present.count(), self.voter_ids().len())

@@ -88,7 +88,7 @@ impl PartitionStatus {
     }
 
     /// Whether it will never have a record again.
-    pub fn is_finished(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         self.is_closed && self.backlog.messages == 0
     }
 }

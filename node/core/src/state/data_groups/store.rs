@@ -103,7 +103,11 @@ impl Store {
 
     /// # Errors
     /// The rule that the record breaks.
-    pub fn restore(&mut self, record: StoreRecord, spools: &Spools) -> Result<(), &'static str> {
+    pub(crate) fn restore(
+        &mut self,
+        record: StoreRecord,
+        spools: &Spools,
+    ) -> Result<(), &'static str> {
         match record {
             StoreRecord::Totals {
                 relayed,

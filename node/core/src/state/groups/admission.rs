@@ -29,7 +29,7 @@ impl LoginKind {
 
 /// Why a session may not be an active member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum JoinDenial {
+pub(crate) enum JoinDenial {
     /// A member can get any message of its group, so it must be allowed to read all of them.
     Unreadable,
     /// A `deny join` rule applies, or the group is reserved and no `allow join` rule applies.

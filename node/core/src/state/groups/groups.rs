@@ -76,7 +76,7 @@ impl Groups {
         self.groups.len()
     }
 
-    pub fn len_of(&self, space: &SpaceId) -> usize {
+    pub(crate) fn len_of(&self, space: &SpaceId) -> usize {
         self.spaces.get(space).map_or(0, SpaceGroups::len)
     }
 
@@ -106,16 +106,16 @@ impl Groups {
     }
 
     /// The kept groups, and when each expires.
-    pub fn kept(&self) -> impl Iterator<Item = (SpoolId, ClusterTime)> {
+    pub(crate) fn kept(&self) -> impl Iterator<Item = (SpoolId, ClusterTime)> {
         self.kept.iter().map(|(spool, until)| (*spool, *until))
     }
 
-    pub fn is_kept(&self, spool: SpoolId) -> bool {
+    pub(crate) fn is_kept(&self, spool: SpoolId) -> bool {
         self.kept.contains_key(&spool)
     }
 
     /// The group that a session has joined by this filter.
-    pub fn membership(&self, key: &SessionKey, asked: &TopicFilter) -> Option<SpoolId> {
+    pub(crate) fn membership(&self, key: &SessionKey, asked: &TopicFilter) -> Option<SpoolId> {
         self.memberships.get(key)?.get(asked).copied()
     }
 
@@ -125,7 +125,7 @@ impl Groups {
     }
 
     /// Whether the sessions of a login are in at least `count` groups.
-    pub fn has_groups(&self, login: &Principal, count: usize) -> bool {
+    pub(crate) fn has_groups(&self, login: &Principal, count: usize) -> bool {
         let from = SessionKey::first_of(login.space, Some(*login));
         let own = self.memberships.range(from..);
         let own = own.take_while(|(key, _)| key.principal == *login);
@@ -198,7 +198,7 @@ impl Groups {
     }
 
     /// Creates a group, which must get its first member next. Returns `false` at [`SPACE_GROUPS`].
-    pub fn create(
+    pub(crate) fn create(
         &mut self,
         kind: LoginKind,
         spool: SpoolId,
@@ -224,14 +224,14 @@ impl Groups {
         true
     }
 
-    pub fn set_consumer(&mut self, spool: SpoolId, consumer: Option<Incarnation>) {
+    pub(crate) fn set_consumer(&mut self, spool: SpoolId, consumer: Option<Incarnation>) {
         if let Some(group) = self.groups.get_mut(&spool) {
             Arc::make_mut(group).consumer = consumer;
         }
     }
 
     /// No group of the new kind may have its name.
-    pub fn set_kind(&mut self, spool: SpoolId, kind: LoginKind) {
+    pub(crate) fn set_kind(&mut self, spool: SpoolId, kind: LoginKind) {
         if let Some(group) = self.groups.get_mut(&spool).map(Arc::make_mut)
             && let Some(own) = self.spaces.get_mut(&group.space)
         {
@@ -247,11 +247,16 @@ impl Groups {
     }
 
     /// Undoes [`Self::keep`]. Returns whether the group has no member, which ends it.
-    pub fn stop_keeping(&mut self, spool: SpoolId) -> bool {
+    pub(crate) fn stop_keeping(&mut self, spool: SpoolId) -> bool {
         self.kept.remove(&spool).is_some() && self.remove_if_empty(spool)
     }
 
-    pub fn set_max_packet(&mut self, spool: SpoolId, key: &Arc<SessionKey>, max: Option<u32>) {
+    pub(crate) fn set_max_packet(
+        &mut self,
+        spool: SpoolId,
+        key: &Arc<SessionKey>,
+        max: Option<u32>,
+    ) {
         if let Some(group) = self.groups.get_mut(&spool).map(Arc::make_mut) {
             match max {
                 Some(max) => group.max_packets.insert(Arc::clone(key), max),
@@ -261,7 +266,7 @@ impl Groups {
     }
 
     /// Adds or replaces a member. The session must not be in another group by the same filter.
-    pub fn set_member(&mut self, spool: SpoolId, key: Arc<SessionKey>, member: Member) {
+    pub(crate) fn set_member(&mut self, spool: SpoolId, key: Arc<SessionKey>, member: Member) {
         let Some(group) = self.groups.get_mut(&spool).map(Arc::make_mut) else {
             return;
         };
@@ -272,7 +277,7 @@ impl Groups {
         group.connected -= u32::from(before.is_some_and(|before| before.connection.is_some()));
     }
 
-    pub fn disconnect_member(&mut self, spool: SpoolId, key: &SessionKey) {
+    pub(crate) fn disconnect_member(&mut self, spool: SpoolId, key: &SessionKey) {
         if let Some(group) = self.groups.get_mut(&spool).map(Arc::make_mut)
             && let Some(member) = group.members.get_mut(key)
         {
@@ -281,7 +286,7 @@ impl Groups {
     }
 
     /// Returns whether the group has ended: it was the last one, and the group is not kept.
-    pub fn remove_member(&mut self, spool: SpoolId, key: &SessionKey) -> bool {
+    pub(crate) fn remove_member(&mut self, spool: SpoolId, key: &SessionKey) -> bool {
         self.disconnect_member(spool, key);
         let Some(group) = self.groups.get_mut(&spool).map(Arc::make_mut) else {
             return false;
@@ -346,7 +351,7 @@ impl Groups {
 
     /// # Errors
     /// The rule that the record breaks.
-    pub fn restore(&mut self, record: Record) -> Result<(), &'static str> {
+    pub(crate) fn restore(&mut self, record: Record) -> Result<(), &'static str> {
         match record {
             Record::Group {
                 spool,

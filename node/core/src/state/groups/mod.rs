@@ -11,7 +11,7 @@ mod group;
 )]
 mod groups;
 
-pub use admission::JoinDenial;
+pub(crate) use admission::JoinDenial;
 pub use group::{
     Group, GroupName, GroupSubscription, LoginKind, Member, MemberAddress, MemberConnection,
 };

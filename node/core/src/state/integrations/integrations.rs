@@ -51,7 +51,7 @@ pub enum Record {
 
 impl IntegrationRoutes {
     #[inline]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -102,7 +102,7 @@ impl IntegrationRoutes {
     }
 
     /// Whether nothing has changed from the other to this one. Cheap; false at times where nothing has.
-    pub fn is_same(&self, other: &Self) -> bool {
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.0.ptr_eq(&other.0) || self.is_empty() && other.is_empty()
     }
 }
@@ -166,16 +166,16 @@ impl Integrations {
         self.connections.values()
     }
 
-    pub fn wall_clock(&self) -> WallTime {
+    pub(crate) fn wall_clock(&self) -> WallTime {
         self.wall_clock
     }
 
-    pub fn set_wall_clock(&mut self, time: WallTime) {
+    pub(crate) fn set_wall_clock(&mut self, time: WallTime) {
         self.wall_clock = time;
     }
 
     /// The spool for a new integration; never used before.
-    pub fn next_spool(&mut self) -> SpoolId {
+    pub(crate) fn next_spool(&mut self) -> SpoolId {
         self.created += 1;
         SpoolId::of_integration(self.created)
     }
@@ -193,17 +193,21 @@ impl Integrations {
         self.spools.insert(spool, (integration, status));
     }
 
-    pub fn set_protocol(&mut self, spool: SpoolId, protocol: Arc<str>) {
+    pub(crate) fn set_protocol(&mut self, spool: SpoolId, protocol: Arc<str>) {
         self.protocols.insert(spool, protocol);
     }
 
-    pub fn count_filtered(&mut self, spool: SpoolId, messages: u64) {
+    pub(crate) fn count_filtered(&mut self, spool: SpoolId, messages: u64) {
         if messages > 0 && self.spools.contains_key(&spool) {
             *self.filtered.entry(spool).or_default() += messages;
         }
     }
 
-    pub fn update_status(&mut self, spool: SpoolId, change: impl FnOnce(&mut IntegrationStatus)) {
+    pub(crate) fn update_status(
+        &mut self,
+        spool: SpoolId,
+        change: impl FnOnce(&mut IntegrationStatus),
+    ) {
         if let Some((_, status)) = self.spools.get_mut(&spool) {
             change(status);
         }
@@ -236,13 +240,13 @@ impl Integrations {
         }
     }
 
-    pub fn set_connection(&mut self, connection: Arc<StreamConnection>) {
+    pub(crate) fn set_connection(&mut self, connection: Arc<StreamConnection>) {
         let key = (connection.folder.clone(), Arc::clone(&connection.database));
         self.connections.insert(key, connection);
     }
 
     /// Returns whether there was one.
-    pub fn remove_connection(&mut self, folder: &FolderId, database: &str) -> bool {
+    pub(crate) fn remove_connection(&mut self, folder: &FolderId, database: &str) -> bool {
         self.connections
             .remove(&(folder.clone(), database.into()))
             .is_some()
@@ -272,7 +276,7 @@ impl Integrations {
 
     /// # Errors
     /// The rule that the record breaks.
-    pub fn restore(&mut self, record: Record) -> Result<(), &'static str> {
+    pub(crate) fn restore(&mut self, record: Record) -> Result<(), &'static str> {
         match record {
             Record::Totals {
                 created,

@@ -28,7 +28,7 @@ const IS_REPUBLISHED: u16 = 1 << 9;
 
 impl<'a> IntegrationRecord<'a> {
     /// Encodes it in the format of `spool`, which is a stream or belongs to an integration.
-    pub fn encode_for(&self, spool: SpoolId, out: &mut Vec<u8>) {
+    pub(crate) fn encode_for(&self, spool: SpoolId, out: &mut Vec<u8>) {
         match spool.is_of_stream() {
             true => self.encode_for_stream(out),
             false => self.encode(out),
@@ -36,7 +36,7 @@ impl<'a> IntegrationRecord<'a> {
     }
 
     /// A block of this record alone, in the format of `spool`.
-    pub fn to_block_for(&self, spool: SpoolId, time: ClusterTime) -> Block {
+    pub(crate) fn to_block_for(self, spool: SpoolId, time: ClusterTime) -> Block {
         let mut data = Vec::new();
         self.encode_for(spool, &mut data);
         Block {

@@ -16,7 +16,7 @@ use crate::{
 /// - `owned` holds exactly the entries, by incarnation.
 /// - No inner map is empty.
 #[derive(Clone, Debug, Default)]
-pub struct Interest {
+pub(crate) struct Interest {
     nodes: BySpace<NodeSet>,
     owned: OrdMap<Incarnation, OwnedFilters>,
     len: usize,
@@ -44,7 +44,7 @@ pub enum InterestAddition {
 
 impl Interest {
     /// `incarnation` must be the newest of its node.
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         space: SpaceId,
         filter: &TopicFilter,
@@ -80,7 +80,7 @@ impl Interest {
     }
 
     /// Removes an entry. Returns the nodes that still have subscribers, or `None` if there was no such entry.
-    pub fn remove(
+    pub(crate) fn remove(
         &mut self,
         space: SpaceId,
         filter: &TopicFilter,
@@ -99,7 +99,7 @@ impl Interest {
     }
 
     /// Removes the first entry of an incarnation. Returns its filter, and the nodes that still have subscribers.
-    pub fn remove_first(
+    pub(crate) fn remove_first(
         &mut self,
         slot: NodeSlot,
         incarnation: Incarnation,
@@ -111,26 +111,27 @@ impl Interest {
     }
 
     /// Whether an incarnation has an entry.
-    pub fn has(&self, incarnation: Incarnation) -> bool {
+    pub(crate) fn has(&self, incarnation: Incarnation) -> bool {
         self.owned.contains_key(&incarnation)
     }
 
     /// Whether a filter of the space starts with this text.
-    pub fn has_prefix(&self, space: SpaceId, prefix: &TopicFilter) -> bool {
+    pub(crate) fn has_prefix(&self, space: SpaceId, prefix: &TopicFilter) -> bool {
         let filters = self.nodes.get(&space);
         let next = filters.and_then(|filters| filters.get_next(prefix));
         next.is_some_and(|(filter, _)| filter.as_str().starts_with(prefix.as_str()))
     }
 
     /// The nodes with subscribers for a filter. Nodes that have ended may be among them.
-    pub fn nodes(&self, space: SpaceId, filter: &TopicFilter) -> NodeSet {
+    #[cfg(test)]
+    pub(crate) fn nodes(&self, space: SpaceId, filter: &TopicFilter) -> NodeSet {
         let filters = self.nodes.get(&space);
         let nodes = filters.and_then(|filters| filters.get(filter));
         nodes.copied().unwrap_or_default()
     }
 
     /// All filters with the nodes that want them, in order.
-    pub fn iter(&self) -> impl Iterator<Item = (SpaceId, &TopicFilter, NodeSet)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (SpaceId, &TopicFilter, NodeSet)> {
         self.nodes.iter().flat_map(|(space, filters)| {
             filters
                 .iter()
@@ -139,7 +140,9 @@ impl Interest {
     }
 
     /// All entries, ordered by space, filter and slot.
-    pub fn entries(&self) -> impl Iterator<Item = (SpaceId, &TopicFilter, NodeSlot, Incarnation)> {
+    pub(crate) fn entries(
+        &self,
+    ) -> impl Iterator<Item = (SpaceId, &TopicFilter, NodeSlot, Incarnation)> {
         let owners: Vec<_> = self.owned.iter().collect();
         let entries = self
             .iter()
@@ -154,11 +157,13 @@ impl Interest {
     }
 
     /// How many entries there are.
-    pub fn len(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    pub fn is_empty(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 

@@ -8,4 +8,5 @@
 )]
 mod interest;
 
-pub use interest::{Interest, InterestAddition};
+pub(crate) use interest::Interest;
+pub use interest::InterestAddition;

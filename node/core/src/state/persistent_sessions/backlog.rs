@@ -47,7 +47,7 @@ pub struct Backlog {
 
 impl Backlog {
     /// The first message from this position on that may be sent now, and its position.
-    pub fn at_or_after(&self, position: u64) -> Option<(u64, QueueEntry)> {
+    pub(crate) fn at_or_after(&self, position: u64) -> Option<(u64, QueueEntry)> {
         self.entry(position..self.window_end)
     }
 
@@ -81,12 +81,12 @@ impl Backlog {
     }
 
     /// The limit on the bytes of the queue.
-    pub fn max_bytes(&self) -> u64 {
+    pub(crate) fn max_bytes(&self) -> u64 {
         self.queue.queue.limits.bytes
     }
 
     /// The entry at a position.
-    pub fn get(&self, position: u64) -> Option<QueueEntry> {
+    pub(crate) fn get(&self, position: u64) -> Option<QueueEntry> {
         let (_, entry) = self.entry(position..position.checked_add(1)?)?;
         Some(entry)
     }
@@ -101,7 +101,7 @@ impl Backlog {
     }
 
     /// The packet identifier of a position, in a queue that was never renumbered.
-    pub fn packet_id(position: u64) -> PacketId {
+    pub(crate) fn packet_id(position: u64) -> PacketId {
         PacketIds::INITIAL.of(position)
     }
 }

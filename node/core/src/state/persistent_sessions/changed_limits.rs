@@ -18,7 +18,7 @@ use crate::{
 
 /// How much one call of [`PersistentSessions::change_limits`] may do.
 #[derive(Clone, Copy, Debug)]
-pub struct LimitBatch {
+pub(crate) struct LimitBatch {
     pub sessions: usize,
     /// Messages to drop, counted for each session that has them.
     pub drops: usize,
@@ -75,7 +75,7 @@ impl PersistentSessions {
     /// unless publishers are held in its space. Returns the next session, if there is more to do.
     ///
     /// `connected` gets the sessions with a connection whose limits have changed.
-    pub fn change_limits(
+    pub(crate) fn change_limits(
         &mut self,
         from: SessionNumber,
         limits: SessionLimits,

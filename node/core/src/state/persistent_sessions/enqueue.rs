@@ -20,7 +20,7 @@ const MAX_DROPS: usize = 64;
 
 /// A connected session that got a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReceivingSession {
+pub(crate) struct ReceivingSession {
     pub session: SessionNumber,
     /// Whether its queue is long: see [`super::SessionQueue::is_slow`].
     pub is_slow: bool,
@@ -32,7 +32,7 @@ impl PersistentSessions {
     /// A full queue loses its expired messages, and then its oldest, unless publishers are held in the space.
     /// That of a connected session may grow to twice its bounds first. Usually the shard closes such a client, since it lets its queue fill up. But a
     /// client that came back to a full queue stays connected, and at twice the bounds it loses its oldest messages too.
-    pub fn enqueue(
+    pub(crate) fn enqueue(
         &mut self,
         space: &SpaceId,
         message: &Arc<Message>,
@@ -133,7 +133,7 @@ impl PersistentSessions {
     }
 
     /// The first of these sessions whose queue has no room for a message of so many bytes.
-    pub fn first_full(
+    pub(crate) fn first_full(
         &self,
         space: &SpaceId,
         subscribers: &[Match],

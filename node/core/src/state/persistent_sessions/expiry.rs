@@ -17,7 +17,7 @@ const NANOS_PER_MILLI: u64 = 1_000_000;
 
 impl PersistentSessions {
     /// Sets the end of up to `max` sessions that have lost their connection.
-    pub fn start_expiry(&mut self, now: ClusterTime, max: usize) {
+    pub(crate) fn start_expiry(&mut self, now: ClusterTime, max: usize) {
         let lost = (NOT_BEGUN, SessionNumber::default())
             ..=(NOT_BEGUN, SessionNumber(LogPosition(u64::MAX)));
         let lost: Vec<_> = self.offline.range(lost).take(max).copied().collect();
@@ -28,7 +28,7 @@ impl PersistentSessions {
 
     /// Gives sessions without a connection their whole time again. Goes through up to `max` sessions from `from` on,
     /// and returns the next one, if there is one.
-    pub fn restart_expiry(
+    pub(crate) fn restart_expiry(
         &mut self,
         from: SessionNumber,
         now: ClusterTime,
@@ -45,14 +45,14 @@ impl PersistentSessions {
     }
 
     /// Whether [`PersistentSessions::start_expiry`] has anything to do.
-    pub fn has_sessions_without_end(&self) -> bool {
+    pub(crate) fn has_sessions_without_end(&self) -> bool {
         self.offline
             .get_min()
             .is_some_and(|(until, _)| *until == NOT_BEGUN)
     }
 
     /// When the next session ends whose time has begun.
-    pub fn next_end(&self) -> Option<ClusterTime> {
+    pub(crate) fn next_end(&self) -> Option<ClusterTime> {
         let mut begun = self
             .offline
             .range((WallTime(1), SessionNumber::default())..);
@@ -89,13 +89,13 @@ impl PersistentSessions {
     }
 
     /// Lets the time of a session without a connection begin at `now`.
-    pub fn start_expiry_of(&mut self, number: SessionNumber, now: ClusterTime) {
+    pub(crate) fn start_expiry_of(&mut self, number: SessionNumber, now: ClusterTime) {
         let until = now + Duration::from_secs(self.expiry_secs(number).into());
         self.set_expiry(number, Some(end(until)));
     }
 
     /// Seconds without a connection after which a session ends.
-    pub fn expiry_secs(&self, number: SessionNumber) -> u32 {
+    pub(crate) fn expiry_secs(&self, number: SessionNumber) -> u32 {
         let both = self.get(number).zip(self.queue(number));
         both.map_or(0, |(session, queue)| {
             session.expiry_within(queue.limits.expiry_secs)
@@ -112,7 +112,7 @@ impl PersistentSessions {
     }
 
     /// Sets [`super::PersistentSession::expiry_secs`].
-    pub fn set_expiry_secs(&mut self, number: SessionNumber, seconds: Option<u32>) {
+    pub(crate) fn set_expiry_secs(&mut self, number: SessionNumber, seconds: Option<u32>) {
         if self
             .get(number)
             .is_some_and(|session| session.expiry_secs != seconds)
@@ -124,7 +124,11 @@ impl PersistentSessions {
     /// The sessions that have had no connection for as long as they may, `max` at most; those whose time had not begun
     /// begin it. To be called again while it gives any. By time of day, which is used before there is a cluster's
     /// clock.
-    pub fn expired_by_time_of_day(&mut self, now: WallTime, max: usize) -> Vec<SessionNumber> {
+    pub(crate) fn expired_by_time_of_day(
+        &mut self,
+        now: WallTime,
+        max: usize,
+    ) -> Vec<SessionNumber> {
         if now <= NOT_BEGUN {
             return Vec::new();
         }
@@ -144,7 +148,7 @@ impl PersistentSessions {
     }
 
     /// Whether [`PersistentSessions::expired_by_time_of_day`] has anything to do at this time.
-    pub fn has_expired_by_time_of_day(&self, now: WallTime) -> bool {
+    pub(crate) fn has_expired_by_time_of_day(&self, now: WallTime) -> bool {
         self.offline
             .get_min()
             .is_some_and(|(until, _)| *until <= now)

@@ -23,7 +23,7 @@ pub(super) struct LoginShares<'a> {
 
 impl PersistentSessions {
     /// From feature level 8 on.
-    pub fn share_by_login(&mut self) {
+    pub(crate) fn share_by_login(&mut self) {
         self.shares_by_login = true;
     }
 

@@ -36,10 +36,10 @@ mod model_test;
 mod sessions_test;
 
 pub use backlog::Backlog;
-pub use changed_limits::LimitBatch;
+pub(crate) use changed_limits::LimitBatch;
 pub(crate) use delivery_state::RetainedScan;
 pub use delivery_state::{DeliveryState, Unacknowledged};
-pub use enqueue::ReceivingSession;
+pub(crate) use enqueue::ReceivingSession;
 pub use entry::QueueEntry;
 pub(crate) use message::topic_hash;
 pub use message::{Content, ContentReadError, ContentStore, Message};
@@ -47,9 +47,14 @@ pub use message_counts::Counts;
 pub(crate) use packet_ids::PacketIds;
 pub use persistent_session::{PersistentSession, SessionLimits};
 pub use queued_filters::{Match, QueuedFilter};
-pub use restore::{Messages, Record};
+pub(crate) use restore::Messages;
+pub use restore::Record;
 pub use session_queue::{SessionQueue, Usage};
-pub use sessions::{OpenedSession, PersistentSessions, SessionStart, TooManySessions};
+pub use sessions::PersistentSessions;
+#[cfg(test)]
+pub(crate) use sessions::SessionStart;
+#[cfg(test)]
+pub(crate) use sessions::TooManySessions;
 pub use subscription::{PersistentSubscription, SessionNumber};
 pub use subscription_changes::SessionFilters;
 

@@ -49,7 +49,7 @@ impl SessionLimits {
     }
 
     /// The larger one of each bound.
-    pub fn largest(self, other: Self) -> Self {
+    pub(crate) fn largest(self, other: Self) -> Self {
         Self {
             expiry_secs: self.expiry_secs.max(other.expiry_secs),
             messages: self.messages.max(other.messages),
@@ -85,7 +85,7 @@ impl DeliveryPaths {
     }
 
     /// Whether they are both.
-    pub fn are_both(self) -> bool {
+    pub(crate) fn are_both(self) -> bool {
         self.links && self.queue
     }
 }

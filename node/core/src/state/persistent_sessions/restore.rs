@@ -118,7 +118,7 @@ impl RestoredSession {
 
 /// What was read so far, and is needed for further records.
 #[derive(Debug, Default)]
-pub struct Messages {
+pub(crate) struct Messages {
     known: HashMap<u64, Arc<Message>>,
     queues: SharedParts,
     /// The session of the last entry.
@@ -128,7 +128,7 @@ pub struct Messages {
 
 impl Messages {
     /// The message of the last record, if it was one. The reader can move its content to disk.
-    pub fn take_newest(&mut self) -> Option<Arc<Message>> {
+    pub(crate) fn take_newest(&mut self) -> Option<Arc<Message>> {
         self.newest.take()
     }
 }
@@ -201,7 +201,11 @@ impl PersistentSessions {
 
     /// # Errors
     /// The rule that the record breaks.
-    pub fn restore(&mut self, messages: &mut Messages, record: Record) -> Result<(), &'static str> {
+    pub(crate) fn restore(
+        &mut self,
+        messages: &mut Messages,
+        record: Record,
+    ) -> Result<(), &'static str> {
         match record {
             Record::Totals(next_message, counts) => {
                 (self.next_message, self.counts) = (next_message, counts);

@@ -183,7 +183,7 @@ impl SessionQueue {
 
     /// Whether it has a connection and is long, so that answers to its publishers are held back. This begins far below
     /// the bounds: all publishers may have sent many messages already.
-    pub fn is_slow(&self) -> bool {
+    pub(crate) fn is_slow(&self) -> bool {
         let is_long =
             self.messages > self.limits.messages / 16 || self.bytes > self.limits.bytes / 4;
         !self.is_away && is_long

@@ -57,7 +57,7 @@ pub struct PersistentSessions {
 
 /// A session that a connection took over or began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OpenedSession {
+pub(crate) struct OpenedSession {
     pub number: SessionNumber,
     /// Whether it was there before.
     pub began: SessionStart,
@@ -65,7 +65,7 @@ pub struct OpenedSession {
 
 /// Whether a session is new.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SessionStart {
+pub(crate) enum SessionStart {
     Now,
     Before,
 }
@@ -73,14 +73,14 @@ pub enum SessionStart {
 /// The space has as many persistent sessions as it may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the registry or broker has reached its persistent session limit")]
-pub struct TooManySessions;
+pub(crate) struct TooManySessions;
 
 impl PersistentSessions {
     /// Opens a session for a new owner: the one of this name, or a new one, whose number `at` is.
     ///
     /// # Errors
     /// [`TooManySessions`]: the space has as many persistent sessions as it may.
-    pub fn open(
+    pub(crate) fn open(
         &mut self,
         key: &Arc<SessionKey>,
         limits: SessionLimits,
@@ -157,7 +157,7 @@ impl PersistentSessions {
 
     /// Sets the send window. It is at least [`super::WINDOW`], covers all that earlier connections may have sent, and otherwise
     /// leaves half of a full queue that can be dropped.
-    pub fn set_window(&mut self, number: SessionNumber, asked: u16) {
+    pub(crate) fn set_window(&mut self, number: SessionNumber, asked: u16) {
         if let Some((session, queue)) = self.sessions.get(&number).zip(self.queues.get_mut(&number))
         {
             queue.fit_window(asked, session.sent, self.window_unit);
@@ -166,7 +166,7 @@ impl PersistentSessions {
 
     /// The session has no connection from now on. `sent`: below this position messages may have been sent; `None` if
     /// nobody can say, which is all that the window allowed.
-    pub fn disconnect(&mut self, number: SessionNumber, sent: Option<u64>) {
+    pub(crate) fn disconnect(&mut self, number: SessionNumber, sent: Option<u64>) {
         let Some((session, queue)) =
             (self.sessions.get_mut(&number)).zip(self.queues.get_mut(&number))
         else {
@@ -244,7 +244,7 @@ impl PersistentSessions {
     }
 
     /// Removes up to `max` messages of ended sessions.
-    pub fn remove_ended(&mut self, max: usize) {
+    pub(crate) fn remove_ended(&mut self, max: usize) {
         let (mut left, mut removed) = (max, RemovedReferences::default());
         while left > 0
             && let Some((number, queue)) = self.ended.get_min()
@@ -268,7 +268,7 @@ impl PersistentSessions {
     }
 
     /// Whether [`PersistentSessions::remove_ended`] has anything to do.
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         !self.ended.is_empty()
     }
 
@@ -305,7 +305,7 @@ impl PersistentSessions {
     }
 
     /// How many more messages fit into a session's queue; any number if there is no such session.
-    pub fn free_messages(&self, number: SessionNumber) -> u32 {
+    pub(crate) fn free_messages(&self, number: SessionNumber) -> u32 {
         let Some((session, queue)) = self.get(number).zip(self.queue(number)) else {
             return u32::MAX;
         };
@@ -321,13 +321,13 @@ impl PersistentSessions {
     }
 
     /// Counts a message that did not come into a queue, since there was no room.
-    pub fn count_refused(&mut self) {
+    pub(crate) fn count_refused(&mut self) {
         self.counts.queued += 1;
         self.counts.dropped += 1;
     }
 
     /// Puts an entry behind the others of a session, also where there is no room.
-    pub fn push(&mut self, number: SessionNumber, entry: &QueueEntry) {
+    pub(crate) fn push(&mut self, number: SessionNumber, entry: &QueueEntry) {
         let (Some(session), Some(queue)) =
             (self.sessions.get(&number), self.queues.get_mut(&number))
         else {
@@ -347,7 +347,7 @@ impl PersistentSessions {
     }
 
     /// The client has acknowledged everything below a position.
-    pub fn consume(&mut self, number: SessionNumber, below: u64) {
+    pub(crate) fn consume(&mut self, number: SessionNumber, below: u64) {
         let Some(queue) = self.queues.get(&number) else {
             return;
         };
@@ -374,7 +374,7 @@ impl PersistentSessions {
     }
 
     /// The client has acknowledged these messages, but not one before them.
-    pub fn forget(&mut self, number: SessionNumber, positions: &[u64]) {
+    pub(crate) fn forget(&mut self, number: SessionNumber, positions: &[u64]) {
         let mut positions = positions.to_vec();
         positions.sort_unstable();
         let (Some(queue), Some(&from), Some(&last)) = (
@@ -399,7 +399,7 @@ impl PersistentSessions {
     }
 
     /// The client has these QoS 2 messages (PUBREC).
-    pub fn receive(&mut self, number: SessionNumber, positions: &[u64]) {
+    pub(crate) fn receive(&mut self, number: SessionNumber, positions: &[u64]) {
         for position in positions {
             if self.reference(number, *position).is_some() {
                 self.change(number, *position, Reference::receive);
@@ -408,7 +408,7 @@ impl PersistentSessions {
     }
 
     /// Notes that the client has published a message at QoS 2; `false` if it did so before [MQTT-4.3.3-2].
-    pub fn add_received(&mut self, number: SessionNumber, id: PacketId) -> bool {
+    pub(crate) fn add_received(&mut self, number: SessionNumber, id: PacketId) -> bool {
         let mut is_new = false;
         self.update(number, |session| {
             is_new = session.received.insert(id).is_none();
@@ -434,7 +434,7 @@ impl PersistentSessions {
     }
 
     /// The first position that the client of a session has not acknowledged.
-    pub fn first_unacked(&self, number: SessionNumber) -> Option<u64> {
+    pub(crate) fn first_unacked(&self, number: SessionNumber) -> Option<u64> {
         self.queues.get(&number).map(SharedQueue::first)
     }
 
@@ -492,7 +492,7 @@ impl PersistentSessions {
     }
 
     /// Whether a principal has at least so many sessions.
-    pub fn has_sessions(&self, principal: &Principal, count: usize) -> bool {
+    pub(crate) fn has_sessions(&self, principal: &Principal, count: usize) -> bool {
         let from = SessionKey::first_of(principal.space, Some(*principal));
         let own = self.numbers.range(from..);
         let mut own = own.take_while(|(key, _)| key.principal == *principal);

@@ -207,7 +207,7 @@ pub struct SessionFilters {
 impl SessionFilters {
     /// The highest QoS among the filters that matched `name` at a log position; `None` if none did. `name` is the
     /// canonical topic, or its name by an alias. `is_own`: the session itself published the message.
-    pub fn qos_at(
+    pub(crate) fn qos_at(
         &self,
         place: LogPosition,
         form: TopicForm,
@@ -230,7 +230,7 @@ impl SessionFilters {
     }
 
     /// Whether nothing has changed since a log position.
-    pub fn is_same_since(&self, place: LogPosition) -> bool {
+    pub(crate) fn is_same_since(&self, place: LogPosition) -> bool {
         self.changes.range((place, 0)..).next().is_none()
     }
 }

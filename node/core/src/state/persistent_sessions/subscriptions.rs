@@ -20,7 +20,7 @@ use crate::{
 impl PersistentSessions {
     /// Adds a subscription, or replaces the one of the same filter. `at` is the position of the command. Returns
     /// whether messages may come to the session by another path from now on: by links, or from the queue.
-    pub fn subscribe(
+    pub(crate) fn subscribe(
         &mut self,
         number: SessionNumber,
         subscription: &PersistentSubscription,
@@ -45,7 +45,7 @@ impl PersistentSessions {
     }
 
     /// Removes a subscription, if there is one. Returns the same as [`Self::subscribe`].
-    pub fn unsubscribe(
+    pub(crate) fn unsubscribe(
         &mut self,
         number: SessionNumber,
         asked: &TopicFilter,
@@ -152,7 +152,7 @@ impl PersistentSessions {
     }
 
     /// The sessions with a filter over aliases that matches a name by one.
-    pub fn find_alias(&self, space: &SpaceId, name: &str, as_of: LogPosition) -> Vec<Match> {
+    pub(crate) fn find_alias(&self, space: &SpaceId, name: &str, as_of: LogPosition) -> Vec<Match> {
         let found = self.subscribers.find_alias(space, name);
         self.as_of(found, as_of, space, &[TopicForm::Alias], name)
     }
@@ -170,7 +170,7 @@ impl PersistentSessions {
     }
 
     /// Whether anybody in the space reads through aliases, or may have.
-    pub fn has_aliases(&self, space: &SpaceId, as_of: LogPosition) -> bool {
+    pub(crate) fn has_aliases(&self, space: &SpaceId, as_of: LogPosition) -> bool {
         self.subscribers.has_aliases(space) || self.changes.is_any_since(space, as_of)
     }
 
@@ -200,7 +200,7 @@ impl PersistentSessions {
     }
 
     /// Applies No Local to the sessions that were found for a message which `publisher` published.
-    pub fn exclude_local(
+    pub(crate) fn exclude_local(
         &self,
         found: &mut Vec<Match>,
         publisher: &SessionKey,
@@ -244,7 +244,7 @@ impl PersistentSessions {
     }
 
     /// All filters that anybody takes, maybe more than once.
-    pub fn routes(&self) -> impl Iterator<Item = (SpaceId, &TopicFilter)> {
+    pub(crate) fn routes(&self) -> impl Iterator<Item = (SpaceId, &TopicFilter)> {
         let taking = |s: &&PersistentSubscription| s.qos != QoS::AtMostOnce;
         self.sessions.values().flat_map(move |session| {
             let space = session.key.principal.space;

@@ -56,7 +56,8 @@ impl Replica {
     }
 
     /// Of all spools. Looks at every partition.
-    pub fn total_backlog(&self) -> SpoolBacklog {
+    #[cfg(test)]
+    pub(crate) fn total_backlog(&self) -> SpoolBacklog {
         let remote = self
             .data_groups
             .partitions()

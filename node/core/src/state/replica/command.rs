@@ -405,7 +405,11 @@ impl Entry {
 
 impl Command {
     /// `Forwarded`, which level 7 knows, unless the backlog is partitioned or messages were filtered.
-    pub fn forwarded(partition: PartitionId, report: ForwardingReport, filtered: u32) -> Self {
+    pub(crate) fn forwarded(
+        partition: PartitionId,
+        report: ForwardingReport,
+        filtered: u32,
+    ) -> Self {
         match partition == report.spool.partition() && filtered == 0 {
             true => Self::Forwarded(Box::new(report)),
             false => Self::ForwardedFrom(partition, Box::new(report), filtered),
@@ -516,7 +520,7 @@ pub enum SessionExpiry {
 
 impl SessionRequest {
     /// Whether it creates a persistent session if there is none.
-    pub fn is_persistent(&self) -> bool {
+    pub(crate) fn is_persistent(&self) -> bool {
         match self {
             Self::Clean => false,
             Self::Persistent(_) => true,

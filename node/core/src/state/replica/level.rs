@@ -21,9 +21,9 @@ impl FeatureLevel {
     pub const CLOCK: Self = Self(2);
     /// Limits of each space ([`super::Command::LimitSpaces`]), and when resources were made, so that
     /// one that gets the ID of a deleted one does not show what that did.
-    pub const SPACES: Self = Self(3);
+    pub(crate) const SPACES: Self = Self(3);
     /// Limits of persistent sessions that exist already ([`super::Command::LimitSessions`]).
-    pub const SESSION_LIMITS: Self = Self(4);
+    pub(crate) const SESSION_LIMITS: Self = Self(4);
     /// Texts of certificates as their owners wrote them ([`crate::state::catalog::CertificateText`]).
     pub const CERTIFICATE_TEXTS: Self = Self(5);
     /// Members that leave or are removed ([`super::Command::RemoveMember`]), and slots that are given again.

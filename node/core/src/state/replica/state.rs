@@ -115,12 +115,12 @@ impl Replica {
 
     /// Whether the time of something begins with the next step of the cluster's clock: of sessions that have lost their
     /// connection, or of what is older than the clock.
-    pub fn awaits_step(&self) -> bool {
+    pub(crate) fn awaits_step(&self) -> bool {
         self.clock.older.is_some() || self.persistent_sessions.has_sessions_without_end()
     }
 
     /// When the next persistent session or kept group expires, delayed will is due or expired retained message is to be removed.
-    pub fn next_end(&self) -> Option<ClusterTime> {
+    pub(crate) fn next_end(&self) -> Option<ClusterTime> {
         let is_known = !matches!(self.clock.older, Some(LegacyEnd::Session(_)));
         let session = is_known.then(|| self.persistent_sessions.next_end());
         let will = self.delayed_wills.next().map(|(due, _)| due);
@@ -225,7 +225,7 @@ impl Replica {
     }
 
     /// What each space may have.
-    pub fn space_limits(&self) -> SpaceLimits {
+    pub(crate) fn space_limits(&self) -> SpaceLimits {
         self.space_limits
     }
 
@@ -235,7 +235,7 @@ impl Replica {
     }
 
     /// What a node has in its settings for persistent sessions, as far as the log knows.
-    pub fn session_limits_of(&self, node: NodeSlot) -> Option<&SessionLimits> {
+    pub(crate) fn session_limits_of(&self, node: NodeSlot) -> Option<&SessionLimits> {
         self.session_limits.by_node.get(&node)
     }
 
@@ -255,7 +255,8 @@ impl Replica {
     }
 
     /// The nodes with connected subscribers of a filter. Nodes that have ended may be among them.
-    pub fn interest_nodes(&self, space: SpaceId, filter: &TopicFilter) -> NodeSet {
+    #[cfg(test)]
+    pub(crate) fn interest_nodes(&self, space: SpaceId, filter: &TopicFilter) -> NodeSet {
         self.interest.nodes(space, filter)
     }
 
@@ -270,12 +271,12 @@ impl Replica {
     }
 
     /// The connection that has lost a session to a takeover, until the handover ends.
-    pub fn former_owner(&self, key: &SessionKey) -> Option<&SessionOwner> {
+    pub(crate) fn former_owner(&self, key: &SessionKey) -> Option<&SessionOwner> {
         self.former_owners.get(key).map(|former| &former.owner)
     }
 
     /// The session that a connection is handing over.
-    pub fn handed_over_session(
+    pub(crate) fn handed_over_session(
         &self,
         incarnation: Incarnation,
         epoch: Epoch,
@@ -329,13 +330,13 @@ impl Replica {
     }
 
     /// Whether a connection of this incarnation still owns its session, or is handing it over.
-    pub fn owns(&self, incarnation: Incarnation, epoch: Epoch) -> bool {
+    pub(crate) fn owns(&self, incarnation: Incarnation, epoch: Epoch) -> bool {
         self.owners.owned(incarnation, epoch).is_some()
             || self.former_owners.find(incarnation, epoch).is_some()
     }
 
     /// Whether the persistent session of a connection has all these subscriptions.
-    pub fn has_subscriptions(
+    pub(crate) fn has_subscriptions(
         &self,
         incarnation: Incarnation,
         epoch: Epoch,
@@ -410,7 +411,8 @@ impl Replica {
     }
 
     /// How many entries of interest there are, one a filter and node; O(1).
-    pub fn interest_count(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn interest_count(&self) -> usize {
         self.interest.len()
     }
 

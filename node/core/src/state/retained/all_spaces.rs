@@ -16,7 +16,7 @@ use crate::{
 /// - A space without a value is not in it.
 /// - `expiring`, `count` and `bytes` are those of what is in it.
 #[derive(Clone, Debug, Default)]
-pub struct RetainedStore {
+pub(crate) struct RetainedStore {
     spaces: OrdMap<SpaceId, SpaceRetained>,
     expiring: OrdSet<(ClusterTime, SpaceId, TopicName)>,
     count: usize,
@@ -25,7 +25,7 @@ pub struct RetainedStore {
 
 impl RetainedStore {
     /// Sets a topic's value; an empty payload clears it. What it was before.
-    pub fn set(
+    pub(crate) fn set(
         &mut self,
         space: SpaceId,
         topic: &TopicName,
@@ -55,7 +55,7 @@ impl RetainedStore {
     }
 
     /// Clears up to `max` values of a space whose topics begin with `prefix`. How many it cleared.
-    pub fn clear(&mut self, space: SpaceId, prefix: &str, max: usize) -> usize {
+    pub(crate) fn clear(&mut self, space: SpaceId, prefix: &str, max: usize) -> usize {
         let Some(values) = self.spaces.get(&space) else {
             return 0;
         };
@@ -67,12 +67,12 @@ impl RetainedStore {
     }
 
     /// When the next message expires.
-    pub fn next_expiry(&self) -> Option<ClusterTime> {
+    pub(crate) fn next_expiry(&self) -> Option<ClusterTime> {
         self.expiring.get_min().map(|(at, ..)| *at)
     }
 
     /// Clears up to `max` messages that have expired.
-    pub fn remove_expired(&mut self, now: ClusterTime, max: usize) {
+    pub(crate) fn remove_expired(&mut self, now: ClusterTime, max: usize) {
         let expired = self.expiring.iter().take_while(|(at, ..)| *at <= now);
         let expired: Vec<_> = expired.take(max).cloned().collect();
         for (_, space, topic) in expired {
@@ -81,7 +81,7 @@ impl RetainedStore {
     }
 
     /// Whether a topic of the space may get a value of so many bytes; see [`SpaceRetained::has_room`].
-    pub fn has_room(
+    pub(crate) fn has_room(
         &self,
         space: &SpaceId,
         topic: &TopicName,
@@ -95,29 +95,24 @@ impl RetainedStore {
     }
 
     /// The values of one space.
-    pub fn of_space(&self, space: SpaceId) -> SpaceRetained {
+    pub(crate) fn of_space(&self, space: SpaceId) -> SpaceRetained {
         self.spaces.get(&space).cloned().unwrap_or_default()
     }
 
     /// All values in the order of spaces and topics.
-    pub fn iter(&self) -> impl Iterator<Item = (SpaceId, &TopicName, &RetainedMessage)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (SpaceId, &TopicName, &RetainedMessage)> {
         self.spaces
             .iter()
             .flat_map(|(space, values)| values.iter().map(|(topic, value)| (*space, topic, value)))
     }
 
     /// How many topics have a value.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether no topic has a value.
-    pub fn is_empty(&self) -> bool {
-        self.count == 0
-    }
-
     /// Bytes of all topics and payloads.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 }

@@ -7,6 +7,7 @@ mod all_spaces;
 mod retained_limits;
 mod space_retained;
 
-pub use all_spaces::RetainedStore;
+pub(crate) use all_spaces::RetainedStore;
 pub use retained_limits::RetainedLimits;
-pub use space_retained::{RetainedMatches, RetainedMessage, SpaceRetained, Step};
+pub(crate) use space_retained::Step;
+pub use space_retained::{RetainedMatches, RetainedMessage, SpaceRetained};

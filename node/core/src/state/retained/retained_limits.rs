@@ -12,7 +12,7 @@ pub struct RetainedLimits {
 }
 
 impl RetainedLimits {
-    pub const UNLIMITED: Self = Self {
+    pub(crate) const UNLIMITED: Self = Self {
         bytes: u64::MAX,
         topics: u64::MAX,
     };

@@ -61,7 +61,12 @@ impl SpaceRetained {
 
     /// Whether a topic may get a value of so many bytes. One that is no larger than the present value always may, so that
     /// a space above its bounds can still be used and cleared.
-    pub fn has_room(&self, topic: &TopicName, bytes: usize, limits: &RetainedLimits) -> bool {
+    pub(crate) fn has_room(
+        &self,
+        topic: &TopicName,
+        bytes: usize,
+        limits: &RetainedLimits,
+    ) -> bool {
         let most = (self.bytes + topic.as_str().len() + bytes) as u64;
         if most <= limits.bytes && (self.messages.len() as u64) < limits.topics {
             return true;
@@ -128,7 +133,7 @@ pub struct RetainedMatches {
 
 /// What a bounded step through a view came to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step<'a> {
+pub(crate) enum Step<'a> {
     /// The next matching value.
     Found(&'a TopicName, &'a RetainedMessage),
     /// No match up to this topic; go on after it.
@@ -147,13 +152,16 @@ impl RetainedMatches {
     }
 
     /// Whether the space has no retained message at all.
-    pub fn is_space_empty(&self) -> bool {
+    pub(crate) fn is_space_empty(&self) -> bool {
         self.values.messages.is_empty()
     }
 
     /// The first matching value after `topic`, or the first of all. Costs the values between that share
     /// the filter's text before its first wildcard.
-    pub fn next_after(&self, topic: Option<&TopicName>) -> Option<(&TopicName, &RetainedMessage)> {
+    pub(crate) fn next_after(
+        &self,
+        topic: Option<&TopicName>,
+    ) -> Option<(&TopicName, &RetainedMessage)> {
         match self.step_after(topic, usize::MAX) {
             Step::Found(name, value) => Some((name, value)),
             Step::Later(_) | Step::End => None,
@@ -161,7 +169,7 @@ impl RetainedMatches {
     }
 
     /// As [`RetainedMatches::next_after`], but looks at `budget` values at most, and at one at least.
-    pub fn step_after(&self, topic: Option<&TopicName>, budget: usize) -> Step<'_> {
+    pub(crate) fn step_after(&self, topic: Option<&TopicName>, budget: usize) -> Step<'_> {
         use std::ops::Bound::{Excluded, Included, Unbounded};
 
         let filter = self.filter.as_str();
@@ -204,7 +212,7 @@ impl RetainedMatches {
 
 impl RetainedMatches {
     /// The first value after `topic` whose topic begins with `prefix`, whether the filter matches it or not.
-    pub fn next_under(
+    pub(crate) fn next_under(
         &self,
         prefix: &str,
         topic: Option<&TopicName>,

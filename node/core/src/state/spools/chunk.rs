@@ -153,7 +153,7 @@ impl Chunk {
         Self { times, ..self }
     }
 
-    pub fn times(&self) -> Option<&ChunkTimes> {
+    pub(crate) fn times(&self) -> Option<&ChunkTimes> {
         self.times.as_ref()
     }
 

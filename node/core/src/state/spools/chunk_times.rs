@@ -9,7 +9,7 @@ use crate::{
 
 /// Records have the time of their publisher's node, so they are not sorted by it. Stored by the position of its fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChunkTimes {
+pub(crate) struct ChunkTimes {
     pub earliest: WallTime,
     pub latest: WallTime,
     /// The age of the chunk counts from here.
@@ -18,7 +18,7 @@ pub struct ChunkTimes {
 
 impl ChunkTimes {
     /// The time of a stream's record, which follows its length.
-    pub fn of_record(record: &[u8]) -> Option<WallTime> {
+    pub(crate) fn of_record(record: &[u8]) -> Option<WallTime> {
         let bytes = record.get(4..)?.first_chunk()?;
         Some(WallTime(i64::from_le_bytes(*bytes)))
     }

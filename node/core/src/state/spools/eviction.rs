@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// What eviction must know of the rest of the state.
-pub trait SpoolOwners {
+pub(crate) trait SpoolOwners {
     fn tenant(&self, spool: SpoolId, space: &SpaceId) -> Option<FolderId>;
     fn login(&self, spool: SpoolId) -> SpoolLogin;
     /// Whether it holds publishers, and so never loses a message.
@@ -43,7 +43,7 @@ struct Backlog {
 
 impl Spools {
     /// Appends a block. At a shared limit, the largest backlog pays.
-    pub fn append_evicting(
+    pub(crate) fn append_evicting(
         &mut self,
         id: PartitionId,
         block: &Block,

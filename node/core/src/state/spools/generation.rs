@@ -16,7 +16,7 @@ pub struct Generation(pub u32);
 
 /// The records of a block that one partition takes.
 #[derive(Debug)]
-pub struct BlockPart {
+pub(crate) struct BlockPart {
     pub partition: PartitionId,
     pub block: Block,
     /// Their indexes in the whole block.
@@ -26,14 +26,14 @@ pub struct BlockPart {
 impl Generation {
     /// The one partition that every spool has in the metadata log.
     pub const UNDIVIDED: Self = Self(0);
-    pub const MAX_PARTITIONS: u16 = 1 << NUMBER_BITS;
+    pub(crate) const MAX_PARTITIONS: u16 = 1 << NUMBER_BITS;
 
     /// `partitions` is 1 to [`Self::MAX_PARTITIONS`].
     pub fn new(serial: u32, partitions: u16) -> Self {
         Self((serial % SERIALS + 1) << 8 | u32::from(partitions))
     }
 
-    pub fn serial(self) -> u32 {
+    pub(crate) fn serial(self) -> u32 {
         self.0 >> 8
     }
 
@@ -45,12 +45,12 @@ impl Generation {
         (0..self.partitions()).map(move |number| self.id(spool, number))
     }
 
-    pub fn partition_of(self, spool: SpoolId, key: u64) -> PartitionId {
+    pub(crate) fn partition_of(self, spool: SpoolId, key: u64) -> PartitionId {
         self.id(spool, (key % u64::from(self.partitions())) as u16)
     }
 
     /// Divides a block by the keys of its records, and keeps their order.
-    pub fn split(self, spool: SpoolId, block: &Block) -> Vec<BlockPart> {
+    pub(crate) fn split(self, spool: SpoolId, block: &Block) -> Vec<BlockPart> {
         let part = |partition, data, records: Vec<u32>| BlockPart {
             partition,
             block: Block {

@@ -74,7 +74,7 @@ impl Segment<'_> {
 
 impl SpoolBacklog {
     #[must_use]
-    pub fn plus(self, other: Self) -> Self {
+    pub(crate) fn plus(self, other: Self) -> Self {
         Self {
             messages: self.messages + other.messages,
             bytes: self.bytes + other.bytes,
@@ -137,7 +137,7 @@ impl Partition {
     }
 
     /// About how many runs of pending records lie between done ones. Each costs memory, and time in apply.
-    pub fn gaps(&self) -> usize {
+    pub(crate) fn gaps(&self) -> usize {
         self.done.ranges()
     }
 

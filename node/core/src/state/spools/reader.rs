@@ -13,7 +13,7 @@ use crate::{
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub struct SpoolReader {
+pub(crate) struct SpoolReader {
     pub partition: Arc<Partition>,
     /// The offset of the first record in `data`.
     next: u64,
@@ -31,7 +31,7 @@ enum ChunkRead {
 }
 
 impl SpoolReader {
-    pub fn new(partition: Arc<Partition>) -> Self {
+    pub(crate) fn new(partition: Arc<Partition>) -> Self {
         Self {
             partition,
             next: 0,
@@ -41,17 +41,17 @@ impl SpoolReader {
     }
 
     /// Starts again at the first pending record.
-    pub fn rewind(&mut self) {
+    pub(crate) fn rewind(&mut self) {
         self.rewind_to(0);
     }
 
     /// Continues at the first pending record from `offset` on.
-    pub fn rewind_to(&mut self, offset: u64) {
+    pub(crate) fn rewind_to(&mut self, offset: u64) {
         (self.next, self.data) = (offset, Bytes::new());
     }
 
     /// The next record and its offset. It is a copy, so that it does not keep its chunk in memory.
-    pub fn read(&mut self, now: Moment) -> Option<(u64, Box<[u8]>)> {
+    pub(crate) fn read(&mut self, now: Moment) -> Option<(u64, Box<[u8]>)> {
         loop {
             let Some((record, _)) = SpoolRecord::split(&self.data) else {
                 self.open_segment(now)?;
@@ -73,7 +73,7 @@ impl SpoolReader {
     }
 
     /// The chunk that has to be read from its file before the reader can go on.
-    pub fn poll_chunk(&mut self) -> Option<Arc<Chunk>> {
+    pub(crate) fn poll_chunk(&mut self) -> Option<Arc<Chunk>> {
         let ChunkRead::Wanted(chunk) = &self.chunk_read else {
             return None;
         };
@@ -83,7 +83,7 @@ impl SpoolReader {
     }
 
     /// Keeps about `share` bytes of it, and asks for it again when those are read.
-    pub fn handle_chunk(
+    pub(crate) fn handle_chunk(
         &mut self,
         now: Moment,
         info: &ChunkInfo,
@@ -106,7 +106,7 @@ impl SpoolReader {
         }
     }
 
-    pub fn retry_at(&self, now: Moment) -> Option<Moment> {
+    pub(crate) fn retry_at(&self, now: Moment) -> Option<Moment> {
         match self.chunk_read {
             ChunkRead::RetryAt(at) if at > now => Some(at),
             _ => None,

@@ -38,17 +38,17 @@ pub struct SpoolRecord<'a> {
 
 impl<'a> SpoolRecord<'a> {
     /// A hash of the device that a canonical topic belongs to, or else of the publisher's client ID.
-    pub fn key_of(topic: &str, client_id: &str) -> u64 {
+    pub(crate) fn key_of(topic: &str, client_id: &str) -> u64 {
         SipHasher13::new().hash(device_of(topic).unwrap_or(client_id).as_bytes())
     }
 
-    pub fn expiry(&self) -> Option<Expiry> {
+    pub(crate) fn expiry(&self) -> Option<Expiry> {
         let seconds = self.body.expiry?;
         Some(Expiry::new(self.time, seconds))
     }
 
     /// Lengths were limited when the message came in, so they fit their fields.
-    pub fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let (start, body) = (out.len(), self.body);
         let flags = [
             (self.qos != QoS::AtMostOnce, AT_LEAST_ONCE),

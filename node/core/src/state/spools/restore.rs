@@ -14,7 +14,7 @@ use crate::{
 };
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Record(Kind);
+pub(crate) struct Record(Kind);
 
 /// New kinds go to the end.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -76,7 +76,7 @@ impl Spools {
     ///
     /// # Errors
     /// The rule that the record breaks.
-    pub fn restore(&mut self, record: Record) -> Result<Option<Arc<Chunk>>, &'static str> {
+    pub(crate) fn restore(&mut self, record: Record) -> Result<Option<Arc<Chunk>>, &'static str> {
         match record.0 {
             Kind::Limits(node, limits) => {
                 self.limits.insert(node, limits);
@@ -117,7 +117,7 @@ impl Spools {
     }
 
     /// After the last record: whether every pending offset has its chunk or block.
-    pub fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.partitions.values().all(|(_, partition)| {
             let mut offset = partition.next_pending(0);
             while let Some(segment) = partition.segment(offset) {

@@ -21,7 +21,7 @@ impl Segment<'_> {
 
 impl Partition {
     /// An offset before which all records are older than `time`. The first newer one is in its chunk, or among the blocks.
-    pub fn first_since(&self, time: WallTime) -> u64 {
+    pub(crate) fn first_since(&self, time: WallTime) -> u64 {
         let mut chunks = self.chunks.iter();
         let chunk = chunks.find(|(_, one)| one.times().is_none_or(|times| times.latest >= time));
         let block = self.blocks.get_min().map(|(first, _)| first);

@@ -65,7 +65,7 @@ impl Spools {
         partitions.flat_map(|(_, partition)| partition.chunks.values())
     }
 
-    pub fn held(&self) -> &HeldPartitions {
+    pub(crate) fn held(&self) -> &HeldPartitions {
         &self.held
     }
 
@@ -91,7 +91,7 @@ impl Spools {
     }
 
     /// Of shared subscriptions alone, in one space or in all. Looks at every partition, unless the space has no backlog.
-    pub fn group_backlog(&self, space: Option<&SpaceId>) -> SpoolBacklog {
+    pub(crate) fn group_backlog(&self, space: Option<&SpaceId>) -> SpoolBacklog {
         if space.is_some_and(|space| !self.spaces.contains_key(space)) {
             return SpoolBacklog::default();
         }
@@ -109,12 +109,12 @@ impl Spools {
         largest.unwrap_or_default()
     }
 
-    pub fn limits_of(&self, node: NodeId) -> Option<SpoolLimits> {
+    pub(crate) fn limits_of(&self, node: NodeId) -> Option<SpoolLimits> {
         self.limits.get(&node).copied()
     }
 
     /// `None` forgets the node.
-    pub fn set_limits(&mut self, node: NodeId, limits: Option<SpoolLimits>) {
+    pub(crate) fn set_limits(&mut self, node: NodeId, limits: Option<SpoolLimits>) {
         match limits {
             Some(limits) => self.limits.insert(node, limits),
             None => self.limits.remove(&node),
@@ -122,12 +122,12 @@ impl Spools {
         self.release_held();
     }
 
-    pub fn create(&mut self, id: PartitionId, space: SpaceId) {
+    pub(crate) fn create(&mut self, id: PartitionId, space: SpaceId) {
         self.insert(id, space, Partition::new(id));
     }
 
     /// Adds a partition of another log, with its records and offsets.
-    pub fn copy_partition(&mut self, id: PartitionId, from: &Self) {
+    pub(crate) fn copy_partition(&mut self, id: PartitionId, from: &Self) {
         let Some((space, partition)) = from.partitions.get(&id) else {
             return;
         };
@@ -152,7 +152,7 @@ impl Spools {
     }
 
     /// A lower limit drops nothing before the next append.
-    pub fn set_limit(&mut self, id: PartitionId, max_bytes: Option<u64>, at_limit: AtLimit) {
+    pub(crate) fn set_limit(&mut self, id: PartitionId, max_bytes: Option<u64>, at_limit: AtLimit) {
         self.update(id, |partition| {
             partition.max_bytes = max_bytes;
             partition.is_evictable = at_limit == AtLimit::DropOldest;
@@ -173,12 +173,12 @@ impl Spools {
         removed.map_or(0, |partition| partition.pending())
     }
 
-    pub fn space_of(&self, id: PartitionId) -> Option<SpaceId> {
+    pub(crate) fn space_of(&self, id: PartitionId) -> Option<SpaceId> {
         self.partitions.get(&id).map(|(space, _)| *space)
     }
 
     /// Whether a partition that holds publishers takes nothing more, not even what cannot wait: it is at twice a limit.
-    pub fn is_overfull(&self, id: PartitionId) -> bool {
+    pub(crate) fn is_overfull(&self, id: PartitionId) -> bool {
         let Some((space, partition)) = self.partitions.get(&id).filter(|_| self.held.contains(&id))
         else {
             return false;
@@ -192,7 +192,7 @@ impl Spools {
             || (self.sealed_bytes + self.open_bytes) / 2 > limits.cluster_bytes
     }
 
-    pub fn overfull(&self) -> impl Iterator<Item = PartitionId> {
+    pub(crate) fn overfull(&self) -> impl Iterator<Item = PartitionId> {
         self.held.iter().copied().filter(|id| self.is_overfull(*id))
     }
 
@@ -217,7 +217,7 @@ impl Spools {
     }
 
     /// The consumer is done with these records.
-    pub fn complete(&mut self, id: PartitionId, ranges: &[Range<u64>]) {
+    pub(crate) fn complete(&mut self, id: PartitionId, ranges: &[Range<u64>]) {
         self.update(id, |partition| {
             partition.complete(ranges);
             partition.acknowledged += ranges.len() as u64;

@@ -23,5 +23,6 @@ pub use range::{RangeError, StreamRange};
 pub use replay::{Replay, ReplayState};
 pub use replay::{ReplayCounts, ReplayDetails};
 pub use stream::{Stream, StreamSettings};
-pub use streams::FormerStreams;
-pub use streams::{Record, Streams};
+pub(crate) use streams::FormerStreams;
+pub(crate) use streams::Record;
+pub use streams::Streams;

@@ -40,7 +40,7 @@ pub struct Streams {
 
 /// What is known of streams that this cluster no longer has, or never had. Stored by the position of its fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FormerStreams {
+pub(crate) struct FormerStreams {
     /// Counted before feature level 10 too, but then not stored.
     pub deletions: u64,
     /// After a restore: no stream of the former cluster can have reached this offset.
@@ -49,7 +49,7 @@ pub struct FormerStreams {
 
 /// A record of a snapshot. New kinds go to the end.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Record {
+pub(crate) enum Record {
     Stream(Arc<Stream>),
     Replay(SpoolId, Arc<Replay>),
     Deleted(SpaceId, DeletedStreams),
@@ -90,7 +90,7 @@ impl Streams {
     }
 
     /// How often retention should run, if there is a stream.
-    pub fn retention_interval(&self) -> Option<Duration> {
+    pub(crate) fn retention_interval(&self) -> Option<Duration> {
         self.chunk_ages.get_min().map(|(age, _)| *age)
     }
 

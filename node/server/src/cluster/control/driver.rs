@@ -101,7 +101,7 @@ pub struct Parts {
 /// A module that control cannot go on without has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{module} has stopped")]
-pub struct EndedModule {
+pub(crate) struct EndedModule {
     module: &'static str,
 }
 
@@ -222,7 +222,7 @@ impl Driver {
     /// Runs until the channels of the node's other modules are closed.
     ///
     /// Boxed, because an `async fn` is compiled with its caller's optimization level.
-    pub fn run(self) -> BoxFuture<'static, Result<(), EndedModule>> {
+    pub(crate) fn run(self) -> BoxFuture<'static, Result<(), EndedModule>> {
         Box::pin(self.run_loop())
     }
 

@@ -98,7 +98,7 @@ pub struct StateReader(Arc<SharedControl>);
 
 impl StateReader {
     /// Has every entry of which a shard was told.
-    pub fn newest(&self) -> Arc<Replica> {
+    pub(crate) fn newest(&self) -> Arc<Replica> {
         self.0.state.handled_for_shard()
     }
 }

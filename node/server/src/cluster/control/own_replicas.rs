@@ -17,7 +17,7 @@ impl Handle {
     ///
     /// An intact voter does not wait for a group without a running majority, whose other nodes may only be started once this one is
     /// ready. A node that has lost its replica does, or a short outage would let the next replacement destroy the quorum.
-    pub fn groups_catching_up(&self) -> Vec<DataGroupId> {
+    pub(crate) fn groups_catching_up(&self) -> Vec<DataGroupId> {
         let (state, me) = (self.state(), self.raft.node());
         let (former, running) = (self.former_selves(), self.raft.replica_details());
         let is_behind = |group: &&DataGroup| {

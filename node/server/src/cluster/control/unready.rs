@@ -9,7 +9,7 @@ use crate::{
 
 impl Handle {
     /// Why [`Handle::is_ready`] says no: some lines, each with its end. It may be over by now.
-    pub fn why_unready(&self) -> String {
+    pub(crate) fn why_unready(&self) -> String {
         if let Some(divergence) = self.raft.divergence() {
             return divergence + "\n";
         }

@@ -60,7 +60,7 @@ pub struct HubHandle {
 impl HubHandle {
     /// The links that should exist from now on; all others are dropped with what they hold. The shards know of them when
     /// this returns.
-    pub async fn set_links(&self, links: Option<(Incarnation, Vec<Peer>)>) {
+    pub(crate) async fn set_links(&self, links: Option<(Incarnation, Vec<Peer>)>) {
         let links = links.map(|(me, peers)| (me, peers.into()));
         self.shards.set_links(&links);
         // The hub is gone only when the node stops.
@@ -141,7 +141,7 @@ impl Hub {
     /// Runs until the node stops or nobody can say anything to it any more.
     ///
     /// Boxed, because an `async fn` is compiled with its caller's optimization level.
-    pub fn run(self) -> BoxFuture<'static, ()> {
+    pub(crate) fn run(self) -> BoxFuture<'static, ()> {
         Box::pin(self.run_loop())
     }
 

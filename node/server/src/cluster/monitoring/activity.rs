@@ -25,7 +25,7 @@ pub struct Activity {
 impl Activity {
     /// The later of each time; the address is that of the later login.
     #[must_use]
-    pub fn merge(self, other: Self) -> Self {
+    pub(crate) fn merge(self, other: Self) -> Self {
         Self {
             last_auth: self.last_auth.max(other.last_auth),
             last_pub: self.last_pub.max(other.last_pub),

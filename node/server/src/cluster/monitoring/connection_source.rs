@@ -8,7 +8,7 @@ use mainstay_proto::internal::v1::{
 /// The disconnects of one client that the API shows.
 pub const CLIENT_DISCONNECTS: usize = 10;
 /// The disconnects in the response of one node.
-pub const NODE_DISCONNECTS: usize = 500;
+pub(crate) const NODE_DISCONNECTS: usize = 500;
 
 #[tonic::async_trait]
 pub trait ConnectionSource: Send + Sync + 'static {
@@ -28,7 +28,7 @@ pub trait ConnectionSource: Send + Sync + 'static {
 }
 
 /// Keeps the `limit` connections with the highest rates, the highest first.
-pub fn keep_busiest<T>(
+pub(crate) fn keep_busiest<T>(
     connections: &mut Vec<T>,
     details: impl Fn(&T) -> &ConnectionDetails,
     order: ConnectionOrder,

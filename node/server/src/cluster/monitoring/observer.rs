@@ -154,7 +154,10 @@ impl Observer {
     }
 
     /// The sums over the nodes that respond; at most two seconds.
-    pub async fn broker_totals(&self, brokers: Vec<SpaceId>) -> Vec<(SpaceId, BrokerTotals)> {
+    pub(crate) async fn broker_totals(
+        &self,
+        brokers: Vec<SpaceId>,
+    ) -> Vec<(SpaceId, BrokerTotals)> {
         let request = BrokerTotalsRequest {
             broker_ids: brokers
                 .iter()

@@ -89,7 +89,7 @@ impl RecentRefusals {
     }
 
     /// Those that last occurred at this time or later, in no order.
-    pub fn since(&self, time: WallTime) -> Vec<RefusalRecord> {
+    pub(crate) fn since(&self, time: WallTime) -> Vec<RefusalRecord> {
         let table = self.lock();
         let records = table.spaces.values().flatten().map(|entry| &*entry.record);
         records

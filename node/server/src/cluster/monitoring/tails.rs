@@ -115,12 +115,16 @@ struct Buffer {
 
 impl Tails {
     /// For [`mainstay_core::shard::Shard::set_tap`].
-    pub fn active_flag(&self) -> Arc<AtomicBool> {
+    pub(crate) fn active_flag(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.is_active)
     }
 
     /// Copies the messages that these entries publish.
-    pub fn handle_applied(&self, entries: &[AppliedEntry], time: impl FnOnce() -> ClusterTime) {
+    pub(crate) fn handle_applied(
+        &self,
+        entries: &[AppliedEntry],
+        time: impl FnOnce() -> ClusterTime,
+    ) {
         if !self.is_active.load(Ordering::Acquire) {
             return;
         }

@@ -120,7 +120,7 @@ impl ClusterUsage {
     }
 
     /// Puts those that use most first. Those that use the same keep their order, at first that of folders and IDs.
-    pub fn sort(&mut self, order: UsageOrder) {
+    pub(crate) fn sort(&mut self, order: UsageOrder) {
         self.spaces.sort_by(|one, other| other.compare(one, order));
     }
 }

@@ -39,7 +39,7 @@ const RELAY_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Why a proposal has no index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ProposeError {
+pub(crate) enum ProposeError {
     /// It was not proposed: no leader is known, or the node that was asked does not lead.
     #[error("no leader accepted the proposal")]
     NotLeader,

@@ -17,7 +17,7 @@ use mainstay_core::{
     ids::{Incarnation, Index, NodeId},
     state::{
         data_groups::{DataGroupId, ReplicaId},
-        replica::{Entry, FeatureLevel, Replica},
+        replica::{Entry, FeatureLevel},
     },
     time::{Timing, WallTime},
 };
@@ -70,7 +70,7 @@ impl RaftHandle {
     /// # Errors
     ///
     /// `NotLeader`: it was certainly not proposed. `Unknown`: it may be committed, now or later.
-    pub fn propose(
+    pub(crate) fn propose(
         &self,
         entry: &Entry,
     ) -> impl Future<Output = Result<Index, ProposeError>> + Send + use<> {
@@ -79,12 +79,12 @@ impl RaftHandle {
 
     /// The leader's committed index, confirmed by a majority since this call; state at or above it is
     /// linearizable.
-    pub async fn read_index(&self) -> Option<Index> {
+    pub(crate) async fn read_index(&self) -> Option<Index> {
         self.shared.read_index().await
     }
 
     /// The read index if a majority has confirmed, since this call, that this node leads.
-    pub async fn confirm(&self) -> Option<Index> {
+    pub(crate) async fn confirm(&self) -> Option<Index> {
         if !self.leads() {
             return None;
         }
@@ -93,7 +93,7 @@ impl RaftHandle {
     }
 
     /// Asks the leader for a lease; on the leader itself, the local control.
-    pub async fn renew(&self, renewal: Renewal) -> bool {
+    pub(crate) async fn renew(&self, renewal: Renewal) -> bool {
         let sent = Instant::now();
         if self.leads() {
             self.shared.node.clocks.lead();
@@ -169,7 +169,7 @@ impl RaftHandle {
     }
 
     /// Whether the disks of the cluster have no room for what makes the state larger.
-    pub fn are_disks_full(&self) -> bool {
+    pub(crate) fn are_disks_full(&self) -> bool {
         self.shared.disks.is_cluster_full()
     }
 
@@ -179,7 +179,7 @@ impl RaftHandle {
     }
 
     /// Whether a member's memory limit leaves no room for what makes the state larger.
-    pub fn is_memory_full(&self) -> bool {
+    pub(crate) fn is_memory_full(&self) -> bool {
         self.shared.node.memories.is_full()
     }
 
@@ -208,7 +208,7 @@ impl RaftHandle {
     }
 
     /// Says which incarnation others are told when they probe.
-    pub fn set_incarnation(&self, incarnation: Incarnation) {
+    pub(crate) fn set_incarnation(&self, incarnation: Incarnation) {
         self.shared
             .node
             .incarnation
@@ -216,7 +216,7 @@ impl RaftHandle {
     }
 
     /// Takes nodes that this one has links to. To be called about once a second.
-    pub fn hear(&self, nodes: impl Iterator<Item = NodeId>) {
+    pub(crate) fn hear(&self, nodes: impl Iterator<Item = NodeId>) {
         let now = clock::now();
         for node in nodes {
             self.membership.hear(node.0, now);
@@ -303,17 +303,21 @@ impl RaftHandle {
     }
 
     /// This node's replicas of data groups.
-    pub fn replica_details(&self) -> Vec<ReplicaDetails> {
+    pub(crate) fn replica_details(&self) -> Vec<ReplicaDetails> {
         self.shared.node.replica_details()
     }
 
     /// What this node's replica of a data group has applied, if it has one.
-    pub fn replica_state(&self, group: DataGroupId) -> Option<Arc<Replica>> {
+    #[cfg(test)]
+    pub(crate) fn replica_state(
+        &self,
+        group: DataGroupId,
+    ) -> Option<Arc<mainstay_core::state::replica::Replica>> {
         Some(self.shared.node.replica(group)?.shared.newest.latest())
     }
 
     /// Says whether this node has a lease. A data leader without one hands over.
-    pub fn set_serving(&self, is_serving: bool) {
+    pub(crate) fn set_serving(&self, is_serving: bool) {
         self.shared
             .node
             .is_serving
@@ -350,12 +354,12 @@ impl RaftHandle {
 
 impl RaftHandle {
     /// What the cluster uses, as far as this node has applied; to be called about once a second, within a runtime.
-    pub fn set_level(&self, level: FeatureLevel) {
+    pub(crate) fn set_level(&self, level: FeatureLevel) {
         self.membership.releases.set_level(level);
     }
 
     /// Tells the other members whether this node sends its clients to them.
-    pub fn set_drains(&self, drains: bool) {
+    pub(crate) fn set_drains(&self, drains: bool) {
         self.membership.releases.set_drains(drains);
         self.shared.node.drains.store(drains, Ordering::Relaxed);
     }
@@ -390,7 +394,11 @@ impl RaftHandle {
     ///
     /// # Errors
     /// If it has to stay, or if no leader responds.
-    pub async fn check_removal(&self, node: NodeId, leaves: bool) -> Result<(), RemovalError> {
+    pub(crate) async fn check_removal(
+        &self,
+        node: NodeId,
+        leaves: bool,
+    ) -> Result<(), RemovalError> {
         self.membership.check_removal(node, &[], leaves).await
     }
 
@@ -431,17 +439,17 @@ impl RaftHandle {
     }
 
     /// Sets the peers that this node needs a link to before it serves again, for the warnings.
-    pub fn set_separated_from(&self, peers: BTreeSet<NodeId>) {
+    pub(crate) fn set_separated_from(&self, peers: BTreeSet<NodeId>) {
         self.membership.set_separated_from(peers);
     }
 
     /// A warning for each of those peers.
-    pub fn separation_warnings(&self) -> Vec<String> {
+    pub(crate) fn separation_warnings(&self) -> Vec<String> {
         self.membership.separation_warnings()
     }
 
     /// Whether this node and each of these members can connect to each other, in both directions.
-    pub async fn are_reachable(&self, members: &BTreeSet<NodeId>) -> bool {
+    pub(crate) async fn are_reachable(&self, members: &BTreeSet<NodeId>) -> bool {
         self.membership.are_reachable(members).await
     }
 
@@ -451,7 +459,7 @@ impl RaftHandle {
     }
 
     /// Keeps this node from being admitted again until its process exits.
-    pub fn begin_leaving(&self) {
+    pub(crate) fn begin_leaving(&self) {
         self.membership.begin_leaving();
     }
 

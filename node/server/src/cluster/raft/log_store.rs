@@ -22,7 +22,7 @@ use crate::{
 
 /// The log of one Raft group.
 #[derive(Debug)]
-pub struct LogStore {
+pub(crate) struct LogStore {
     log: RaftLog,
     reader: LogReader,
     committed: watch::Sender<Option<LogId>>,
@@ -32,7 +32,7 @@ pub struct LogStore {
 impl LogStore {
     /// Wraps an open log.
     #[must_use]
-    pub fn new(log: RaftLog) -> Self {
+    pub(crate) fn new(log: RaftLog) -> Self {
         let reader = LogReader {
             reader: log.reader(),
         };

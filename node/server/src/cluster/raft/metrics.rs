@@ -8,56 +8,56 @@ use std::time::Duration;
 
 use metrics::{Counter, Unit};
 
-pub use peers::write_peers;
+pub(crate) use peers::write_peers;
 pub(super) use peers::{round_trip, set_peers};
 
 use super::{disk::Found, wire::GROUP};
 use crate::{runtime::cgroup::MemoryUse, storage::raft_log::ByteCount};
 
 /// Gauge: 1 when this node knows a leader that a majority follows.
-pub const HAS_LEADER: &str = "mainstay_raft_has_leader";
+pub(crate) const HAS_LEADER: &str = "mainstay_raft_has_leader";
 /// Gauge: groups of this node by its role.
-pub const GROUPS: &str = "mainstay_raft_groups";
+pub(crate) const GROUPS: &str = "mainstay_raft_groups";
 /// Gauge: members by role.
-pub const MEMBERS: &str = "mainstay_raft_members";
+pub(crate) const MEMBERS: &str = "mainstay_raft_members";
 /// Counter: leader changes seen.
-pub const LEADER_CHANGES: &str = "mainstay_raft_leader_changes_total";
+pub(crate) const LEADER_CHANGES: &str = "mainstay_raft_leader_changes_total";
 /// Counter: proposals by result.
-pub const PROPOSALS: &str = "mainstay_raft_proposals_total";
+pub(crate) const PROPOSALS: &str = "mainstay_raft_proposals_total";
 /// Gauge: proposals under way.
-pub const PROPOSALS_PENDING: &str = "mainstay_raft_proposals_pending";
+pub(crate) const PROPOSALS_PENDING: &str = "mainstay_raft_proposals_pending";
 /// Histogram, seconds: from the proposal to its commit.
-pub const COMMIT_DURATION: &str = "mainstay_raft_commit_duration_seconds";
+pub(crate) const COMMIT_DURATION: &str = "mainstay_raft_commit_duration_seconds";
 /// Gauge: committed and not yet applied entries.
-pub const APPLY_LAG: &str = "mainstay_raft_apply_lag_entries";
+pub(crate) const APPLY_LAG: &str = "mainstay_raft_apply_lag_entries";
 /// Gauge, leader only: entries that a peer has not got yet.
-pub const REPLICATION_LAG: &str = "mainstay_raft_replication_lag_entries";
+pub(crate) const REPLICATION_LAG: &str = "mainstay_raft_replication_lag_entries";
 /// Histogram, seconds: heartbeat round trips.
-pub const PEER_RTT: &str = "mainstay_raft_peer_rtt_seconds";
+pub(crate) const PEER_RTT: &str = "mainstay_raft_peer_rtt_seconds";
 /// Counter: snapshots by direction and result.
-pub const SNAPSHOTS: &str = "mainstay_raft_snapshots_total";
+pub(crate) const SNAPSHOTS: &str = "mainstay_raft_snapshots_total";
 /// Gauge, seconds: how far this node's time of day differs from the leader's.
-pub const CLOCK_DIFFERENCE: &str = "mainstay_clock_difference_seconds";
+pub(crate) const CLOCK_DIFFERENCE: &str = "mainstay_clock_difference_seconds";
 
 /// Gauge, bytes: free on the disk of the data folder.
-pub const DISK_FREE: &str = "mainstay_disk_free_bytes";
+pub(crate) const DISK_FREE: &str = "mainstay_disk_free_bytes";
 /// Gauge, bytes: what has to be free there for the state to grow.
-pub const DISK_NEEDED: &str = "mainstay_disk_needed_bytes";
+pub(crate) const DISK_NEEDED: &str = "mainstay_disk_needed_bytes";
 /// Gauge: 1 while this node's disk has less.
-pub const DISK_LOW: &str = "mainstay_disk_low";
+pub(crate) const DISK_LOW: &str = "mainstay_disk_low";
 /// Gauge: 1 while the cluster refuses what makes its state larger.
-pub const DISKS_FULL: &str = "mainstay_disks_full";
+pub(crate) const DISKS_FULL: &str = "mainstay_disks_full";
 
 /// Gauge, bytes: the cgroup's memory limit; 0 without one.
-pub const MEMORY_LIMIT: &str = "mainstay_memory_limit_bytes";
+pub(crate) const MEMORY_LIMIT: &str = "mainstay_memory_limit_bytes";
 /// Gauge, bytes: unreclaimable memory under that limit.
-pub const MEMORY_USED: &str = "mainstay_memory_used_bytes";
+pub(crate) const MEMORY_USED: &str = "mainstay_memory_used_bytes";
 /// Gauge, bytes: the limit that the state needs in order to grow.
-pub const MEMORY_NEEDED: &str = "mainstay_memory_needed_bytes";
+pub(crate) const MEMORY_NEEDED: &str = "mainstay_memory_needed_bytes";
 /// Gauge: 1 while this node's limit is lower.
-pub const MEMORY_LOW: &str = "mainstay_memory_low";
+pub(crate) const MEMORY_LOW: &str = "mainstay_memory_low";
 /// Gauge: 1 while the cluster refuses what makes its state larger for that reason.
-pub const MEMORY_FULL: &str = "mainstay_memory_full";
+pub(crate) const MEMORY_FULL: &str = "mainstay_memory_full";
 
 const APPENDED_BYTES: &str = "mainstay_log_appended_bytes_total";
 const RECORDS_APPLIED: &str = "mainstay_spool_records_applied_total";
@@ -66,7 +66,7 @@ const KIND: (&str, &str) = ("group_kind", "meta");
 
 /// What this node is in the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub(crate) enum Role {
     Leader,
     Follower,
     /// It only follows.

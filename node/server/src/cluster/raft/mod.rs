@@ -84,7 +84,7 @@ use std::sync::Arc;
 
 use crate::storage::raft_log::{Reader, Snapshots};
 
-pub use appender::ProposeError;
+pub(crate) use appender::ProposeError;
 pub use chunks::check::ChunkCheck;
 pub use consistency::{
     CheckResult, MemberResult, Verdict, VerifyError, metrics as consistency_metrics,
@@ -94,7 +94,8 @@ pub use disk::MinFree;
 pub use group_view::GroupView;
 pub use handle::RaftHandle;
 pub use log_reader::LogReader;
-pub use log_store::LogStore;
+#[cfg(test)]
+pub(crate) use log_store::LogStore;
 pub use machine::{AppliedRun, PrepareInstall};
 pub use membership::{LastHeard, MemberDetails, RemovalError, TooOld};
 pub use memory::MemoryLimit;
@@ -114,10 +115,13 @@ pub(crate) use shared_state::SharedState;
 pub use start::{ControlFeeds, Starter, feeds};
 pub use start_error::StartError;
 pub use status::{Member, Status, VotingRole};
-pub use types::{
-    CommittedLeaderId, LogEntry, LogId, MemberAddress, Membership, NodeId, Payload, Raft,
-    SnapshotMeta, StoredMembership, TypeConfig, Vote,
-};
+#[cfg(test)]
+pub(crate) use types::LogId;
+#[cfg(test)]
+pub(crate) use types::Payload;
+#[cfg(test)]
+pub(crate) use types::Vote;
+pub use types::{LogEntry, TypeConfig};
 
 /// A running group, as the service and the handle need it. The node lists its groups, and each refers to the node.
 struct RaftGroup {

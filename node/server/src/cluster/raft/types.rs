@@ -29,21 +29,21 @@ type Runtime = TokioRuntime;
 pub(super) type Runtime = openraft_rt::deterministic_rng::DeterministicRng<TokioRuntime>;
 
 /// openraft's name of a node: random, made once and kept in the data folder, never used again.
-pub type NodeId = u64;
+pub(crate) type NodeId = u64;
 /// A Raft node over the state machine `Sm`.
-pub type Raft<Sm> = openraft::Raft<TypeConfig, Sm>;
+pub(crate) type Raft<Sm> = openraft::Raft<TypeConfig, Sm>;
 pub type LogEntry = openraft::type_config::alias::EntryOf<TypeConfig>;
 /// Term and index of an entry.
-pub type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
+pub(crate) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 /// The leader in a log ID: with one leader a term, the term is all there is to it.
-pub type CommittedLeaderId = openraft::type_config::alias::CommittedLeaderIdOf<TypeConfig>;
+pub(crate) type CommittedLeaderId = openraft::type_config::alias::CommittedLeaderIdOf<TypeConfig>;
 /// Term, candidate, and whether a majority agreed.
-pub type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
-pub type Membership = openraft::Membership<NodeId, MemberAddress>;
+pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
+pub(crate) type Membership = openraft::Membership<NodeId, MemberAddress>;
 /// A membership and the entry that set it.
-pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
+pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 /// What a snapshot contains.
-pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
+pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 
 /// An encoded command. It is shown by its length only, for it may hold messages and password hashes.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

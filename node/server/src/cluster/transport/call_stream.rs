@@ -38,7 +38,7 @@ type Reply<T> = BoxFuture<'static, Result<Response<T>, Status>>;
 type Waiter<T> = oneshot::Sender<Result<T, Status>>;
 
 /// A request that has both a unary and a streaming RPC.
-pub trait StreamedCall: Clone + Send + Sized + 'static {
+pub(crate) trait StreamedCall: Clone + Send + Sized + 'static {
     type Response: std::fmt::Debug + Send + 'static;
 
     fn unary(self, client: ClusterStub) -> Reply<Self::Response>;
@@ -74,7 +74,7 @@ streamed_call!(RenewRequest, RenewResponse, renew, renew_stream);
 
 /// The calling side. The stream opens with the first call, and again after it has ended or the peer has changed.
 #[derive(Debug)]
-pub struct CallStream<R: StreamedCall> {
+pub(crate) struct CallStream<R: StreamedCall> {
     channels: Arc<Channels>,
     open: Option<OpenStream<R>>,
 }
@@ -96,7 +96,7 @@ struct SharedStream {
 }
 
 impl<R: StreamedCall> CallStream<R> {
-    pub fn new(channels: Arc<Channels>) -> Self {
+    pub(crate) fn new(channels: Arc<Channels>) -> Self {
         Self {
             channels,
             open: None,
@@ -105,7 +105,7 @@ impl<R: StreamedCall> CallStream<R> {
 
     /// Sends a request now; the future gives its response. Dropping the future resets the stream, which discards unsent bytes and
     /// fails the other calls in flight.
-    pub fn call(
+    pub(crate) fn call(
         &mut self,
         peer: &Endpoint,
         request: R,
@@ -122,7 +122,7 @@ impl<R: StreamedCall> CallStream<R> {
 
     /// Sends a request to which the server does not respond, on the stream of the last call. `false` if that has ended, or the
     /// peer has no streams.
-    pub fn notify(&self, request: R) -> bool {
+    pub(crate) fn notify(&self, request: R) -> bool {
         let open = self.open.as_ref().filter(|open| open.is_running());
         open.is_some_and(|open| open.requests.try_send(request).is_ok())
     }
@@ -237,7 +237,7 @@ fn ended() -> Status {
 pub type Responses<T> = BoxStream<'static, Result<T, Status>>;
 
 /// The serving side. Takes no more requests after `stop`, so that open streams do not delay a shutdown.
-pub fn serve_calls<R, T, F>(
+pub(crate) fn serve_calls<R, T, F>(
     requests: Streaming<R>,
     stop: CancellationToken,
     handle: impl Fn(R) -> F + Send + 'static,

@@ -26,14 +26,14 @@ const RECOVERED: &str = ": cluster ";
 static REFUSED: Throttle = Throttle::per_minute();
 
 /// Has a call claim a cluster, where its channel names none.
-pub fn claim_cluster<T>(request: &mut Request<T>, cluster: &ClusterId) {
+pub(crate) fn claim_cluster<T>(request: &mut Request<T>, cluster: &ClusterId) {
     if let Ok(value) = cluster.as_str().parse() {
         request.metadata_mut().insert(CLUSTER, value);
     }
 }
 
 /// What a refusal says to a node whose cluster was recovered without it: as what, and what to do.
-pub fn said_of_recovery(answer: &str) -> Option<&str> {
+pub(crate) fn said_of_recovery(answer: &str) -> Option<&str> {
     let more = answer.strip_prefix(Refusal::OtherCluster.answer()?)?;
     more.starts_with(RECOVERED).then(|| &more[": ".len()..])
 }

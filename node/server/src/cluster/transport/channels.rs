@@ -43,7 +43,7 @@ pub(crate) type Route = tower::util::BoxCloneSyncService<
 /// A stub for calls to one node; each carries this node's name.
 pub type ClusterStub = ClusterClient<InterceptedService<Route, Stamp>>;
 /// The same for the service `Observe`.
-pub type ObserveStub = ObserveClient<InterceptedService<Route, Stamp>>;
+pub(crate) type ObserveStub = ObserveClient<InterceptedService<Route, Stamp>>;
 
 /// Bytes of one stream that may be under way unread: two appends of the largest usual size.
 const STREAM_WINDOW: u32 = 4 * 1024 * 1024;
@@ -159,7 +159,7 @@ impl Channels {
     /// # Errors
     ///
     /// An address that is no host:port.
-    pub fn bulk_client(&self, peer: &Endpoint) -> Result<ClusterStub, Error> {
+    pub(crate) fn bulk_client(&self, peer: &Endpoint) -> Result<ClusterStub, Error> {
         self.cluster_client(peer, Purpose::Bulk)
     }
 
@@ -175,7 +175,7 @@ impl Channels {
     /// # Errors
     ///
     /// An address that is no host:port.
-    pub fn observer(&self, peer: &Endpoint) -> Result<ObserveStub, Error> {
+    pub(crate) fn observer(&self, peer: &Endpoint) -> Result<ObserveStub, Error> {
         let channel = self.channel(peer, Purpose::Observe)?;
         Ok(ObserveClient::with_interceptor(channel, self.stamp.clone())
             .max_decoding_message_size(OBSERVED_BYTES))

@@ -22,7 +22,7 @@ pub struct BadClusterId;
 
 impl ClusterId {
     /// Makes an ID of 128 random bits.
-    pub fn from_random(random: u128) -> Self {
+    pub(crate) fn from_random(random: u128) -> Self {
         Self(format!("{random:032x}"))
     }
 
@@ -61,7 +61,7 @@ pub struct SharedClusterId {
 
 impl SharedClusterId {
     /// For a node whose data is that of former clusters, which were recovered here one after the other.
-    pub fn recovered_from(former: Vec<ClusterId>) -> Self {
+    pub(crate) fn recovered_from(former: Vec<ClusterId>) -> Self {
         Self {
             former: former.into(),
             ..Self::default()
@@ -69,22 +69,22 @@ impl SharedClusterId {
     }
 
     /// The cluster, or `None` as long as the node belongs to none.
-    pub fn get(&self) -> Option<ClusterId> {
+    pub(crate) fn get(&self) -> Option<ClusterId> {
         self.id.get().cloned()
     }
 
     /// Whether this node's cluster was made of the data of another one.
-    pub fn is_recovered(&self) -> bool {
+    pub(crate) fn is_recovered(&self) -> bool {
         !self.former.is_empty()
     }
 
     /// Whether this node's cluster was made of the data of that one, which must not serve any more.
-    pub fn replaces(&self, cluster: &ClusterId) -> bool {
+    pub(crate) fn replaces(&self, cluster: &ClusterId) -> bool {
         self.former.contains(cluster)
     }
 
     /// The nodes with another cluster ID that this one has met.
-    pub fn foreign(&self) -> &ForeignNodes {
+    pub(crate) fn foreign(&self) -> &ForeignNodes {
         &self.foreign
     }
 

@@ -17,7 +17,7 @@ use super::{metrics::Refusal, untrusted::UntrustedPeer};
 use crate::cluster::transport::endpoint::Endpoint;
 
 /// Looking the name up, connecting and shaking hands, together; a node within reach needs milliseconds.
-pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Steps that end in silence where there is no host.
 const LOOKING_UP: &str = "its name was looked up";
@@ -48,13 +48,13 @@ pub enum ConnectError {
 
 impl ConnectError {
     /// The one among the causes of an error.
-    pub fn among<'a>(error: &'a (dyn error::Error + 'static)) -> Option<&'a Self> {
+    pub(crate) fn among<'a>(error: &'a (dyn error::Error + 'static)) -> Option<&'a Self> {
         let mut causes = std::iter::successors(Some(error), |error| error.source());
         causes.find_map(|error| error.downcast_ref())
     }
 
     /// Whether a node may run there all the same: something took the connection, and did not turn out to be something else.
-    pub fn may_be_node(&self) -> bool {
+    pub(crate) fn may_be_node(&self) -> bool {
         match self {
             Self::Name(_) | Self::Host(_) | Self::Stranger(_) => false,
             Self::Silent { step } => ![LOOKING_UP, CONNECTING].contains(step),

@@ -91,7 +91,7 @@ impl Dialler {
     /// # Errors
     ///
     /// [`StreamError`]; that the peer refuses is seen later.
-    pub async fn dial(&self, peer: &Endpoint) -> Result<Stream, StreamError> {
+    pub(crate) async fn dial(&self, peer: &Endpoint) -> Result<Stream, StreamError> {
         let connected = connect(self.credentials.links(), peer, FirstSpeaker::Client).await;
         let (tcp, tls) = connected?.into_inner();
         let mut stream = Stream::new(tcp, tls.into());

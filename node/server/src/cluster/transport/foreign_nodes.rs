@@ -17,7 +17,7 @@ const MAX_ENTRIES: usize = 64;
 
 /// A node of another cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ForeignNode {
+pub(crate) enum ForeignNode {
     /// It refused a call of this node.
     Called { name: String, address: String },
     /// This node refused its call.
@@ -26,10 +26,10 @@ pub enum ForeignNode {
 
 /// When each was last met.
 #[derive(Debug, Default)]
-pub struct ForeignNodes(Mutex<BTreeMap<ForeignNode, Moment>>);
+pub(crate) struct ForeignNodes(Mutex<BTreeMap<ForeignNode, Moment>>);
 
 impl ForeignNodes {
-    pub fn insert(&self, node: ForeignNode) {
+    pub(crate) fn insert(&self, node: ForeignNode) {
         let now = clock::now();
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, met| now.since(*met) < EXPIRES_AFTER);
@@ -38,7 +38,7 @@ impl ForeignNodes {
         }
     }
 
-    pub fn recent(&self) -> Vec<ForeignNode> {
+    pub(crate) fn recent(&self) -> Vec<ForeignNode> {
         let now = clock::now();
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let recent = all

@@ -43,7 +43,7 @@ impl Frames {
     }
 
     /// Whether something waits for the socket.
-    pub fn is_sending(&self) -> bool {
+    pub(crate) fn is_sending(&self) -> bool {
         self.tls.wants_write()
     }
 
@@ -52,7 +52,7 @@ impl Frames {
     /// # Errors
     ///
     /// [`StreamError::Tls`] if keys are used up, [`StreamError::TooLong`] for a frame that the peer would not take.
-    pub fn push(
+    pub(crate) fn push(
         &mut self,
         write: impl FnOnce(&mut Vec<u8>),
         rest: &[u8],
@@ -84,7 +84,7 @@ impl Frames {
     /// # Errors
     ///
     /// As `push`.
-    pub fn push_sign(&mut self) -> Result<(), StreamError> {
+    pub(crate) fn push_sign(&mut self) -> Result<(), StreamError> {
         self.push(|_| {}, &[])
     }
 
@@ -93,7 +93,7 @@ impl Frames {
     /// # Errors
     ///
     /// The socket's; [`io::ErrorKind::WouldBlock`] too.
-    pub fn write_to(&mut self, socket: &mut impl Write) -> io::Result<usize> {
+    pub(crate) fn write_to(&mut self, socket: &mut impl Write) -> io::Result<usize> {
         self.tls.write_tls(socket)
     }
 
@@ -102,7 +102,7 @@ impl Frames {
     /// # Errors
     ///
     /// [`StreamError::Tls`]; the stream is then of no use.
-    pub fn receive(&mut self, cipher: &[u8]) -> Result<(), StreamError> {
+    pub(crate) fn receive(&mut self, cipher: &[u8]) -> Result<(), StreamError> {
         self.ended |= cipher.is_empty();
         self.forget_seen();
         let mut rest = cipher;
@@ -124,7 +124,7 @@ impl Frames {
     /// # Errors
     ///
     /// [`StreamError::TooLong`], or [`StreamError::Closed`] if none will come any more.
-    pub fn next_frame(&mut self) -> Result<Option<&[u8]>, StreamError> {
+    pub(crate) fn next_frame(&mut self) -> Result<Option<&[u8]>, StreamError> {
         // Decrypted with the end of the handshake.
         if self.plain.is_empty() {
             self.take_plain()?;

@@ -257,7 +257,8 @@ impl Credentials {
     /// # Errors
     ///
     /// As [`Identity::load`]; the old identity then stays.
-    pub fn reload(&self) -> Result<(), Error> {
+    #[cfg(test)]
+    pub(crate) fn reload(&self) -> Result<(), Error> {
         self.changes().begin();
         self.read_again()
     }

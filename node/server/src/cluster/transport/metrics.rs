@@ -49,7 +49,7 @@ impl Refusal {
 }
 
 /// Counts the refusal that another node has answered with; any other answer is none.
-pub fn count_answer(answer: &str) {
+pub(crate) fn count_answer(answer: &str) {
     let refusals = Refusal::ALL.into_iter();
     // More may follow the words.
     let is_said = |known: &str| answer.starts_with(known);

@@ -35,20 +35,24 @@ mod renewal_test;
 #[cfg(test)]
 pub(crate) mod testing;
 
-pub use call_stream::{CallStream, Responses, StreamedCall, serve_calls};
-pub use caller::{CallingNode, claim_cluster, said_of_recovery};
+pub use call_stream::Responses;
+pub(crate) use call_stream::{CallStream, StreamedCall, serve_calls};
+pub use caller::CallingNode;
+pub(crate) use caller::{claim_cluster, said_of_recovery};
+pub(crate) use channels::ObserveStub;
 #[cfg(test)]
 pub(crate) use channels::Route;
-pub use channels::{Channels, ClusterStub, ObserveStub};
+pub use channels::{Channels, ClusterStub};
 pub use cluster_id::{BadClusterId, ClusterId, SharedClusterId};
-pub use connect::{CONNECT_TIMEOUT, ConnectError};
+pub(crate) use connect::CONNECT_TIMEOUT;
+pub use connect::ConnectError;
 pub use dial::Dialler;
 pub use endpoint::Endpoint;
 pub use error::{Error, StreamError};
-pub use foreign_nodes::{ForeignNode, ForeignNodes};
+pub(crate) use foreign_nodes::{ForeignNode, ForeignNodes};
 pub use frames::Frames;
 pub use identity::{Credentials, Identity};
-pub use refused::is_refused;
+pub(crate) use refused::is_refused;
 pub use server::{ClusterListener, IncomingLink};
 pub use stream::Stream;
 pub use untrusted::UntrustedPeer;

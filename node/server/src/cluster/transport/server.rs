@@ -154,7 +154,7 @@ impl ClusterListener {
     /// # Errors
     ///
     /// A server that broke.
-    pub async fn serve<S: Cluster>(
+    pub(crate) async fn serve<S: Cluster>(
         self,
         service: Arc<S>,
         links: mpsc::Sender<IncomingLink>,

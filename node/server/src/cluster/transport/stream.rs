@@ -36,7 +36,10 @@ impl Stream {
     /// # Errors
     ///
     /// [`StreamError`]; the stream is then of no use.
-    pub async fn greet(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Result<(), StreamError> {
+    pub(crate) async fn greet(
+        &mut self,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) -> Result<(), StreamError> {
         self.frames.push(write, &[])?;
         while self.frames.is_sending() {
             self.tcp.writable().await.map_err(StreamError::Socket)?;
@@ -55,7 +58,7 @@ impl Stream {
     /// # Errors
     ///
     /// [`StreamError`], a refusal of the peer's too.
-    pub async fn greeting(&mut self) -> Result<Vec<u8>, StreamError> {
+    pub(crate) async fn greeting(&mut self) -> Result<Vec<u8>, StreamError> {
         let mut cipher = [0; READ_BYTES];
         loop {
             if let Some(frame) = self.frames.next_frame()? {
@@ -75,7 +78,7 @@ impl Stream {
     }
 
     /// Says why there will be no link, as far as the socket takes it at once, and ends the stream.
-    pub fn refuse(mut self, why: &str) {
+    pub(crate) fn refuse(mut self, why: &str) {
         let refusal = |out: &mut Vec<u8>| {
             out.push(REFUSAL);
             out.extend_from_slice(why.as_bytes());
@@ -91,7 +94,7 @@ impl Stream {
     /// # Errors
     ///
     /// [`StreamError::Socket`], if the runtime does not let go of it.
-    pub fn into_parts(self) -> Result<(std::net::TcpStream, Frames), StreamError> {
+    pub(crate) fn into_parts(self) -> Result<(std::net::TcpStream, Frames), StreamError> {
         let tcp = self.tcp.into_std().map_err(StreamError::Socket)?;
         Ok((tcp, self.frames))
     }

@@ -11,7 +11,7 @@ use rustls::pki_types::CertificateDer;
 use crate::runtime::tls::ClientCertificate;
 
 #[derive(Clone, Copy)]
-pub struct Attempt<'a> {
+pub(crate) struct Attempt<'a> {
     /// The client's own address, not its balancer's where that is known.
     pub address: IpAddr,
     /// The listener's name in the configuration.
@@ -47,7 +47,7 @@ impl<'a> Attempt<'a> {
     /// The AWS device SDKs append `?SDK=…` to the user name, or `&SDK=…` if it contains `?`. This removes that, unless somebody
     /// has the whole name.
     #[must_use]
-    pub fn without_sdk_metrics(self, catalog: &Catalog) -> Self {
+    pub(crate) fn without_sdk_metrics(self, catalog: &Catalog) -> Self {
         let Some((name, query)) = self.username.and_then(|name| Some((name, name.find('?')?)))
         else {
             return self;
@@ -63,7 +63,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// Whose login it would be: the owner of a certificate that is used, else the owner of the user name, which is not proven.
-    pub fn named(&self, catalog: &Catalog) -> Option<Principal> {
+    pub(crate) fn named(&self, catalog: &Catalog) -> Option<Principal> {
         let fingerprint = self.fingerprint().filter(|_| self.password().is_none());
         let attempt = self.without_sdk_metrics(catalog);
         fingerprint
@@ -72,7 +72,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// Whether the login may turn out to be one of a principal that satisfies `is_wanted`. Costs no hash.
-    pub fn may_be(&self, catalog: &Catalog, is_wanted: impl Fn(Principal) -> bool) -> bool {
+    pub(crate) fn may_be(&self, catalog: &Catalog, is_wanted: impl Fn(Principal) -> bool) -> bool {
         if self.username.is_none() || self.password.is_none() {
             return true;
         }
@@ -99,7 +99,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// The user name, unless it matches nobody and the client seems to have sent its secret in that field.
-    pub fn shown_username(&self, catalog: &Catalog) -> &'a str {
+    pub(crate) fn shown_username(&self, catalog: &Catalog) -> &'a str {
         let is_known = self.candidates(catalog).next().is_some();
         let may_be_secret = self.password().is_none() || self.may_be_swapped(catalog);
         match self.username.unwrap_or_default() {
@@ -128,7 +128,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// Why the user name may be unknown. It never repeats the name, which may be a misplaced password.
-    pub fn unknown_name_hint(&self, catalog: &Catalog) -> String {
+    pub(crate) fn unknown_name_hint(&self, catalog: &Catalog) -> String {
         let ScopedName { space, name } = self.without_sdk_metrics(catalog).login_name(catalog);
         let Some(space) = space else {
             return "no device has this ID, and no route selects a broker for user names; see `mainstay route list`".to_owned();
@@ -173,7 +173,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// The space whose issuers the login is checked against.
-    pub fn space(&self, catalog: &Catalog) -> Option<SpaceId> {
+    pub(crate) fn space(&self, catalog: &Catalog) -> Option<SpaceId> {
         self.login_name(catalog).space
     }
 

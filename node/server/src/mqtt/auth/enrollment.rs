@@ -63,7 +63,7 @@ pub enum EnrollmentRefusal {
 
 impl EnrollmentRefusal {
     /// Whether the same login may succeed when it is repeated.
-    pub fn is_temporary(&self) -> bool {
+    pub(crate) fn is_temporary(&self) -> bool {
         matches!(self, Self::Unavailable(_) | Self::Changed)
     }
 }

@@ -10,7 +10,7 @@ use mainstay_core::{
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct IssuedLogin {
+pub(crate) struct IssuedLogin {
     /// As it was when the proof was verified.
     pub issuer: Arc<Issuer>,
     pub login: String,
@@ -25,7 +25,7 @@ pub struct IssuedLogin {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Proof {
+pub(crate) enum Proof {
     Certificate(SerialHash),
     /// The connection is closed at `expires_at`.
     Token {

@@ -21,7 +21,7 @@ use super::{
     jwt::{self, JwtVerifier},
     metrics::{self, Method},
     password::HashError,
-    pool::{HashTimeout, Pool},
+    pool::Pool,
     remembered::KnownPasswords,
     service::{self, LoginServices, ServiceLogin},
     verifier::{PasswordCheck, Verifier},
@@ -36,7 +36,7 @@ use crate::{
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Authenticated {
+pub(crate) struct Authenticated {
     pub principal: Principal,
     pub credential: Credential,
     /// When its token expires.
@@ -60,7 +60,7 @@ impl Authenticated {
 
 /// What a login service needs of a connection, beside its [`Attempt`].
 #[derive(Debug, Default)]
-pub struct Connecting<'a> {
+pub(crate) struct Connecting<'a> {
     /// As the client sent it.
     pub client_id: &'a str,
     /// Its place among the listener's pending logins. It is given up for the wait for a service, which must not keep other
@@ -69,16 +69,6 @@ pub struct Connecting<'a> {
 }
 
 type Checked = Result<Authenticated, LoginRefusal>;
-
-/// A new password was not hashed.
-#[derive(Debug, thiserror::Error)]
-pub enum NotHashed {
-    /// Too many logins wait for the same threads.
-    #[error("the password hashing threads are busy")]
-    Busy(#[from] HashTimeout),
-    #[error(transparent)]
-    Failed(#[from] HashError),
-}
 
 /// Starting the password check failed.
 #[derive(Debug, thiserror::Error)]
@@ -147,21 +137,8 @@ impl Authenticator {
         }
     }
 
-    /// Hashes a new password for `node seed`, with a fresh salt, as a PHC string. The API hashes by itself.
-    ///
-    /// # Errors
-    ///
-    /// [`NotHashed`].
-    pub async fn hash(&self, password: &[u8]) -> Result<String, NotHashed> {
-        Ok(self.pool.hash(password).await??)
-    }
-
-    /// Who the client is, and by which credential.
-    ///
-    /// # Errors
-    ///
-    /// [`LoginRefusal`]; the listener chooses the CONNACK code by it.
-    pub async fn check(
+    #[cfg(test)]
+    pub(crate) async fn check(
         &self,
         catalog: &Catalog,
         attempt: Attempt<'_>,
@@ -170,10 +147,12 @@ impl Authenticator {
             .await
     }
 
+    /// Who the client is, and by which credential.
+    ///
     /// # Errors
     ///
-    /// As [`Self::check`].
-    pub async fn check_connection(
+    /// [`LoginRefusal`]; the listener chooses the CONNACK code by it.
+    pub(crate) async fn check_connection(
         &self,
         catalog: &Catalog,
         attempt: Attempt<'_>,

@@ -32,11 +32,13 @@ mod login_test;
 #[cfg(test)]
 mod new_certificate_test;
 
-pub use attempt::Attempt;
+pub(crate) use attempt::Attempt;
 pub use enrollment::EnrollmentRefusal;
-pub use login::{Authenticated, Authenticator, Connecting, LoginStartError, NotHashed};
+#[cfg(test)]
+pub(crate) use login::Authenticated;
+pub(crate) use login::Connecting;
+pub use login::{Authenticator, LoginStartError};
 pub use password::{HashError, hash_password, verify_password};
-pub use pool::HashTimeout;
 pub use refusal::{LoginRefusal, ServiceRefusal};
 pub use remembered::KnownPasswords;
 pub use remembered::SharedPasswords;

@@ -15,7 +15,7 @@ use crate::runtime::tls::{self, KeyKind};
 
 /// The longest text or DER that is looked at. Real ones have 1 to 4 KiB, and a longer one would not fit the bound
 /// of a handshake either.
-pub const MAX_BYTES: usize = 16 * 1024;
+pub(crate) const MAX_BYTES: usize = 16 * 1024;
 
 /// The first byte of DER: a sequence. No PEM begins with it but after it ("0" in a text before the block).
 const DER_START: u8 = 0x30;

@@ -40,7 +40,7 @@ const IDLE: Duration = Duration::from_secs(1);
 /// The hash was not done in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too many pending password checks")]
-pub struct HashTimeout;
+pub(crate) struct HashTimeout;
 
 /// The hashing threads. A clone shares them.
 #[derive(Clone)]

@@ -89,7 +89,7 @@ impl ServiceRefusal {
 
 impl LoginRefusal {
     /// Whether the same login may succeed when it is repeated.
-    pub fn is_temporary(&self) -> bool {
+    pub(crate) fn is_temporary(&self) -> bool {
         match self {
             Self::Busy | Self::ServiceNotAsked | Self::Service(.., ServiceRefusal::Failed(_)) => {
                 true
@@ -99,7 +99,7 @@ impl LoginRefusal {
         }
     }
 
-    pub fn is_disabled(&self) -> bool {
+    pub(crate) fn is_disabled(&self) -> bool {
         matches!(
             self,
             Self::Disabled

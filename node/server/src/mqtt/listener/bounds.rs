@@ -116,7 +116,7 @@ impl Gate {
     }
 
     /// Accepts clients again after a drain that was taken back.
-    pub fn open(&self) {
+    pub(crate) fn open(&self) {
         self.is_open.send_replace(true);
     }
 

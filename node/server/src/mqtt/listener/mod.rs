@@ -33,4 +33,4 @@ mod proxy_test;
 pub use bind::{ListenError, bind};
 pub use bounds::{Bounds, Gate};
 pub use context::{ClientListener, ConnectedClients, ListenerContext, Options};
-pub use proxied::skip_proxy_header;
+pub(crate) use proxied::skip_proxy_header;

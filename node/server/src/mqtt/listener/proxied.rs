@@ -114,7 +114,7 @@ pub(super) async fn read_header(
 
 /// Drops a header if there is one, and believes nothing of it, so any peer may send one. Returns the bytes that were read behind
 /// it; `None` if the header is malformed or the connection has ended.
-pub async fn skip_proxy_header(stream: &mut TcpStream) -> Option<Vec<u8>> {
+pub(crate) async fn skip_proxy_header(stream: &mut TcpStream) -> Option<Vec<u8>> {
     let mut first = Vec::new();
     let header = read_header(stream, &mut first, ProxyProtocol::Optional, None).await;
     header.is_ok().then_some(first)

@@ -14,7 +14,7 @@ use crate::runtime::tcp_info;
 impl Shards {
     /// Begins to close up to `count` clients that came before a moment; how many. Only where none is idle, others are
     /// closed: these get the answers that they wait for first.
-    pub async fn close_clients(
+    pub(crate) async fn close_clients(
         &self,
         count: usize,
         came_before: Moment,

@@ -8,7 +8,7 @@ use std::sync::{
 
 /// The connections of a node, and how many there may be. A clone shares the count.
 #[derive(Clone, Debug)]
-pub struct ConnectionCount {
+pub(crate) struct ConnectionCount {
     open: Arc<AtomicUsize>,
     max: usize,
 }
@@ -20,7 +20,7 @@ pub struct CountedConnection {
 }
 
 impl ConnectionCount {
-    pub fn new(max: usize) -> Self {
+    pub(crate) fn new(max: usize) -> Self {
         Self {
             open: Arc::default(),
             max,
@@ -28,12 +28,12 @@ impl ConnectionCount {
     }
 
     /// How many there are.
-    pub fn open(&self) -> usize {
+    pub(crate) fn open(&self) -> usize {
         self.open.load(Ordering::Relaxed)
     }
 
     /// Counts a connection, unless there are as many as there may be.
-    pub fn add(&self) -> Option<CountedConnection> {
+    pub(crate) fn add(&self) -> Option<CountedConnection> {
         let add = |open: usize| (open < self.max).then_some(open + 1);
         let added = self
             .open
@@ -42,7 +42,7 @@ impl ConnectionCount {
     }
 
     /// Counts a connection that takes the place of another: for a moment there is one more than there may be.
-    pub fn add_replacing(&self) -> CountedConnection {
+    pub(crate) fn add_replacing(&self) -> CountedConnection {
         self.open.fetch_add(1, Ordering::Relaxed);
         self.counted()
     }

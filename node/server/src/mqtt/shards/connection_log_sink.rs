@@ -7,6 +7,7 @@ use mainstay_core::{
     state::catalog::Catalog,
     time::WallTime,
 };
+#[cfg(test)]
 use tokio::sync::mpsc;
 
 use crate::storage::connection_log::{
@@ -24,6 +25,7 @@ enum End {
     #[default]
     Nowhere,
     Log(connection_log::EventSink),
+    #[cfg(test)]
     Channel(mpsc::Sender<ConnectionEvent>),
 }
 
@@ -36,7 +38,8 @@ impl From<connection_log::EventSink> for ConnectionLogSink {
 
 impl ConnectionLogSink {
     /// A sink that holds so many and forgets what is beyond, and its other end: for callers that run shards without a log.
-    pub fn bounded(capacity: usize) -> (Self, mpsc::Receiver<ConnectionEvent>) {
+    #[cfg(test)]
+    pub(crate) fn bounded(capacity: usize) -> (Self, mpsc::Receiver<ConnectionEvent>) {
         let (sender, receiver) = mpsc::channel(capacity);
         let end = End::Channel(sender);
         (Self { end }, receiver)
@@ -79,6 +82,7 @@ impl ConnectionLogSink {
         match &self.end {
             End::Nowhere => {}
             End::Log(log) => log.push(event),
+            #[cfg(test)]
             End::Channel(sender) => {
                 // Full, or nobody listens any more.
                 let _ = sender.try_send(event);

@@ -196,7 +196,7 @@ impl Shards {
 
     /// As [`Self::serving`], but waits for a lease that has only just run out: a paused node asks for
     /// another one, and those who came meanwhile are here before the answer.
-    pub async fn serving_soon(&self) -> Option<Arc<RoutingTable>> {
+    pub(crate) async fn serving_soon(&self) -> Option<Arc<RoutingTable>> {
         let start = clock::now();
         loop {
             let table = self.serving();
@@ -212,7 +212,7 @@ impl Shards {
     ///
     /// # Errors
     /// The limit that is reached.
-    pub fn seat(
+    pub(crate) fn seat(
         &self,
         principal: &Principal,
         limits: &ConnectionLimits,
@@ -262,7 +262,7 @@ impl Shards {
     }
 
     /// Writes a refused login into the connection log of `named`, whose login it would have been; at a bounded rate.
-    pub fn log_refused_login(
+    pub(crate) fn log_refused_login(
         &self,
         named: Principal,
         cause: LoginFailure,

@@ -59,7 +59,7 @@ impl ListenerKind {
 
 /// Everything that a shard needs to go on with a connection.
 #[derive(Debug)]
-pub struct Handover {
+pub(crate) struct Handover {
     /// The socket, non-blocking, with its options set.
     pub stream: TcpStream,
     /// The TLS session, established.

@@ -32,7 +32,7 @@ pub struct ConnectionLimits {
 
 /// There are as many connections as there may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ConnectionLimitReached {
+pub(crate) enum ConnectionLimitReached {
     #[error("device connection limit reached (limits.device_connections)")]
     Device,
     #[error("registry or broker connection limit reached (limits.space_connections)")]
@@ -55,7 +55,7 @@ struct State {
 
 /// A connection's place; counted until it is dropped.
 #[derive(Debug)]
-pub struct ShardSeat {
+pub(crate) struct ShardSeat {
     placement: Arc<Placement>,
     space: SpaceId,
     login: Option<ResourceId>,

@@ -2,7 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use mainstay_core::{
     ids::Principal,
     shard::{ApiPublishError, Submission},
@@ -62,11 +61,12 @@ impl Publisher {
     ///
     /// # Errors
     /// If it may not be published, this node does not serve, or no answer comes in time.
-    pub async fn publish(
+    #[cfg(test)]
+    pub(crate) async fn publish(
         &self,
         principal: Principal,
         topic: &str,
-        payload: Bytes,
+        payload: bytes::Bytes,
         confirmed: bool,
     ) -> Result<(), PublishError> {
         let submission = Submission {
@@ -95,7 +95,7 @@ impl Publisher {
     ///
     /// # Errors
     /// If it may not be published, or this node does not serve.
-    pub async fn submit(&self, submission: Submission) -> Result<(), ApiPublishError> {
+    pub(crate) async fn submit(&self, submission: Submission) -> Result<(), ApiPublishError> {
         let principal = submission.principal;
         let _room = self.room_for(std::slice::from_ref(&submission)).await?;
         let (reply, answer) = oneshot::channel();

@@ -9,5 +9,6 @@ mod upgrade;
 #[cfg(test)]
 mod session_test;
 
-pub use session::{End, Session, Violation};
-pub use upgrade::{REQUEST_BYTES, Refusal, Upgrade, read_upgrade};
+pub(crate) use session::Session;
+pub use session::{End, Violation};
+pub(crate) use upgrade::{REQUEST_BYTES, Refusal, Upgrade, read_upgrade};

@@ -21,7 +21,7 @@ const CONTROL_BYTES: u64 = 125;
 
 /// A server's side of a WebSocket. Idle, it holds no buffer.
 #[derive(Debug, Default)]
-pub struct Session {
+pub(crate) struct Session {
     expected: Expected,
     /// A message has begun, and its last frame has not.
     fragmented: bool,
@@ -93,7 +93,7 @@ impl Default for Expected {
 
 impl Session {
     /// Takes frames in. The MQTT in them is moved to the front of `bytes`; its length.
-    pub fn receive(&mut self, bytes: &mut [u8]) -> usize {
+    pub(crate) fn receive(&mut self, bytes: &mut [u8]) -> usize {
         let (mut at, mut kept) = (0, 0);
         while self.end.is_none() {
             match &mut self.expected {
@@ -129,24 +129,24 @@ impl Session {
     }
 
     /// Why nothing more is taken in, once that is so.
-    pub fn end(&self) -> Option<&End> {
+    pub(crate) fn end(&self) -> Option<&End> {
         self.end.as_ref()
     }
 
     /// Whether a ping waits for its answer.
-    pub fn owes_pong(&self) -> bool {
+    pub(crate) fn owes_pong(&self) -> bool {
         self.ping.is_some()
     }
 
     /// Appends the answer to the last ping, if one waits.
-    pub fn send_pong(&mut self, out: &mut Vec<u8>) {
+    pub(crate) fn send_pong(&mut self, out: &mut Vec<u8>) {
         if let Some(content) = self.ping.take() {
             append(out, Frame::pong(content));
         }
     }
 
     /// Appends the head of a message of so many bytes, which must follow.
-    pub fn send_head(&self, length: usize, out: &mut Vec<u8>) {
+    pub(crate) fn send_head(&self, length: usize, out: &mut Vec<u8>) {
         let head = FrameHeader {
             opcode: OpCode::Data(Data::Binary),
             ..FrameHeader::default()
@@ -155,7 +155,7 @@ impl Session {
     }
 
     /// Appends the last bytes of MQTT, if there are any, and the end.
-    pub fn send_last(&self, bytes: &[u8], out: &mut Vec<u8>) {
+    pub(crate) fn send_last(&self, bytes: &[u8], out: &mut Vec<u8>) {
         if !bytes.is_empty() {
             self.send_head(bytes.len(), out);
             out.extend_from_slice(bytes);
@@ -164,7 +164,7 @@ impl Session {
     }
 
     /// Appends the frame after which nothing may come: an answer to the client's, or the first of the two.
-    pub fn send_end(&self, out: &mut Vec<u8>) {
+    pub(crate) fn send_end(&self, out: &mut Vec<u8>) {
         let (code, reason) = match &self.end {
             Some(End::Violation(rule @ Violation::Text)) => {
                 (CloseCode::Unsupported, rule.to_string())

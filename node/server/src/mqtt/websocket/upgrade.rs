@@ -16,7 +16,7 @@ use tungstenite::{
 };
 
 /// The longest request. A browser sends the cookies of all applications on the host.
-pub const REQUEST_BYTES: usize = 32 * 1024;
+pub(crate) const REQUEST_BYTES: usize = 32 * 1024;
 /// Of a path that is not found.
 const SHOWN_PATH_BYTES: usize = 256;
 /// The sub-protocol that a client must offer [MQTT-6.0.0-3] and the answer must name [MQTT-6.0.0-4].
@@ -25,7 +25,7 @@ const PROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
 
 /// What is at the start of the bytes.
 #[derive(Debug)]
-pub enum Upgrade {
+pub(crate) enum Upgrade {
     /// Not all of the request.
     Incomplete,
     /// A request that is granted; frames follow.
@@ -34,7 +34,7 @@ pub enum Upgrade {
 
 /// A request that is not granted.
 #[derive(Debug)]
-pub struct Refusal {
+pub(crate) struct Refusal {
     pub cause: String,
     /// The answer: that, and what was expected.
     pub answer: Vec<u8>,
@@ -42,7 +42,7 @@ pub struct Refusal {
 
 impl Refusal {
     /// There is no memory for a long request.
-    pub fn busy(path: &str) -> Self {
+    pub(crate) fn busy(path: &str) -> Self {
         refusal(
             StatusCode::SERVICE_UNAVAILABLE,
             &"too many concurrent large requests",
@@ -56,7 +56,7 @@ impl Refusal {
 /// # Errors
 ///
 /// [`Refusal`] of anything else.
-pub fn read_upgrade(bytes: &[u8], path: &str) -> Result<Upgrade, Refusal> {
+pub(crate) fn read_upgrade(bytes: &[u8], path: &str) -> Result<Upgrade, Refusal> {
     let refuse = |status, cause: &dyn Display| Err(refusal(status, cause, path));
     let refuse_for = |error: &Error| match error {
         // The rule alone: its text says what was expected.

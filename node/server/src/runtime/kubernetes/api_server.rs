@@ -79,7 +79,7 @@ impl ApiServer {
     ///
     /// # Errors
     /// As of [`Self::pod_count`].
-    pub async fn has_claim(&self, name: &str) -> Result<bool, Error> {
+    pub(crate) async fn has_claim(&self, name: &str) -> Result<bool, Error> {
         match self.get("/api/v1", "persistentvolumeclaims", name).await {
             Ok(_) => Ok(true),
             Err(Error::Refused { status: 404, .. }) => Ok(false),

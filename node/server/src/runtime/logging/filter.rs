@@ -23,7 +23,7 @@ struct Active {
 
 /// The filters of this process, in the syntax of `log.level`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Filters {
+pub(crate) struct Filters {
     pub current: String,
     pub configured: String,
 }
@@ -31,16 +31,16 @@ pub struct Filters {
 /// A filter that cannot be set at run time.
 #[derive(Debug, thiserror::Error)]
 #[error("filter: {0}")]
-pub struct BadFilter(String);
+pub(crate) struct BadFilter(String);
 
 /// A filter that can be set at run time.
 #[derive(Clone, Debug)]
-pub struct Filter(String);
+pub(crate) struct Filter(String);
 
 impl Filter {
     /// # Errors
     /// If `log.level` would not accept it, or it concerns the audit log.
-    pub fn parse(text: &str) -> Result<Self, BadFilter> {
+    pub(crate) fn parse(text: &str) -> Result<Self, BadFilter> {
         let log = Log {
             level: text.to_owned(),
             ..Log::default()
@@ -61,10 +61,6 @@ impl Filter {
         }
         Ok(Self(filter))
     }
-
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
 }
 
 /// The layer for a valid `log.level`.
@@ -80,7 +76,7 @@ pub(super) fn layer(configured: &str) -> Result<reload::Layer<EnvFilter, Registr
 }
 
 /// Empty if logging has not been started.
-pub fn filters() -> Filters {
+pub(crate) fn filters() -> Filters {
     ACTIVE.get().map_or_else(Filters::default, |active| {
         let current = active.current.lock();
         Filters {
@@ -94,7 +90,7 @@ pub fn filters() -> Filters {
 ///
 /// # Errors
 /// If logging has not been started, or its library rejects the filter.
-pub fn set_filter(filter: Option<&Filter>) -> Result<(), BadFilter> {
+pub(crate) fn set_filter(filter: Option<&Filter>) -> Result<(), BadFilter> {
     let active = ACTIVE.get();
     let active = active.ok_or_else(|| BadFilter("logging has not been started".to_owned()))?;
     let (text, built) = match filter {

@@ -25,12 +25,12 @@ pub fn client_line() -> Option<u64> {
 }
 
 /// As [`client_line`], for logins that succeed.
-pub fn login_line() -> Option<u64> {
+pub(crate) fn login_line() -> Option<u64> {
     LOGINS.take(second())
 }
 
 /// As [`client_line`], for connections that the node closes.
-pub fn close_line() -> Option<u64> {
+pub(crate) fn close_line() -> Option<u64> {
     CLOSES.take(second())
 }
 

@@ -19,9 +19,11 @@ use std::{
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 use tracing_subscriber::{fmt, layer::SubscriberExt, util::SubscriberInitExt};
 
-pub use filter::{BadFilter, Filter, Filters, filters, set_filter};
-pub use lines::{api_line, client_line, close_line, login_line, unauthenticated_line};
-pub use throttle::{Throttle, ThrottleDecision, ThrottlePolicy};
+pub(crate) use filter::{Filter, filters, set_filter};
+pub use lines::{api_line, client_line, unauthenticated_line};
+pub(crate) use lines::{close_line, login_line};
+pub(crate) use throttle::ThrottleDecision;
+pub use throttle::{Throttle, ThrottlePolicy};
 
 use crate::config::{self, Log, LogFormat};
 use queue::Queue;

@@ -31,7 +31,7 @@ pub struct ThrottlePolicy {
 
 /// What to do with a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ThrottleDecision {
+pub(crate) enum ThrottleDecision {
     /// `left_out` lines of the key were suppressed before this one.
     Write { left_out: u64 },
     /// `left_out` includes this line.
@@ -84,7 +84,7 @@ impl<K: Ord> Throttle<K> {
     }
 
     /// Counts a line of `key` at `now`.
-    pub fn decide<Q>(&self, key: &Q, now: Moment) -> ThrottleDecision
+    pub(crate) fn decide<Q>(&self, key: &Q, now: Moment) -> ThrottleDecision
     where
         K: Borrow<Q>,
         Q: Ord + ToOwned<Owned = K> + ?Sized,

@@ -18,12 +18,12 @@ pub fn now() -> Moment {
 }
 
 /// The moment of a reading of [`nanos`].
-pub fn moment(nanos: u64) -> Moment {
+pub(crate) fn moment(nanos: u64) -> Moment {
     Moment(nanos / 1_000_000)
 }
 
 /// The same clock in nanoseconds since boot; only differences mean anything.
-pub fn nanos() -> u64 {
+pub(crate) fn nanos() -> u64 {
     #[cfg(test)]
     if let Some(nanos) = crate::runtime::simulated::nanos() {
         return nanos;

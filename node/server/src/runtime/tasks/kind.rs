@@ -2,7 +2,7 @@
 
 /// What happens to a task when the node stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnStop {
+pub(crate) enum OnStop {
     /// It is dropped where it waits.
     Abort,
     /// It looks at the token itself, or ends with those that it serves; the stop does not wait for it.
@@ -13,7 +13,7 @@ pub enum OnStop {
 
 /// What happens to the node when a task fails or panics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnFailure {
+pub(crate) enum OnFailure {
     /// The node cannot keep its promises without it and stops.
     StopNode,
     /// It is logged; the node goes on.
@@ -90,7 +90,7 @@ impl Kind {
     }
 
     /// What a stop of the node does to it.
-    pub fn on_stop(self) -> OnStop {
+    pub(crate) fn on_stop(self) -> OnStop {
         match self {
             Self::Shard | Self::Control => OnStop::Finish,
             Self::Contents | Self::Fetch => OnStop::Finish,
@@ -106,7 +106,7 @@ impl Kind {
     }
 
     /// What its failure does to the node. A panic of a critical kind always stops the node.
-    pub fn on_failure(self) -> OnFailure {
+    pub(crate) fn on_failure(self) -> OnFailure {
         match self {
             Self::Shard | Self::Control => OnFailure::StopNode,
             // A message that cannot be written or read back would be lost without a word.

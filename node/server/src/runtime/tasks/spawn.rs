@@ -78,7 +78,7 @@ impl Tasks {
         &self.inner.stop
     }
 
-    pub fn runtime(&self) -> &Handle {
+    pub(crate) fn runtime(&self) -> &Handle {
         &self.runtime
     }
 
@@ -128,7 +128,12 @@ impl Tasks {
     /// # Errors
     ///
     /// The operating system's, if it has no thread left.
-    pub fn spawn_thread<F, E>(&self, kind: Kind, number: usize, body: F) -> std::io::Result<()>
+    pub(crate) fn spawn_thread<F, E>(
+        &self,
+        kind: Kind,
+        number: usize,
+        body: F,
+    ) -> std::io::Result<()>
     where
         F: FnOnce() -> Result<(), E> + Send + 'static,
         E: Into<Cause>,
@@ -153,7 +158,8 @@ impl Tasks {
     }
 
     /// How many tasks and threads run.
-    pub fn running(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn running(&self) -> usize {
         self.inner.running.load(Ordering::SeqCst)
     }
 

@@ -13,7 +13,7 @@ type Stamp = Option<[i128; 4]>;
 
 /// Some files that are read together, such as a certificate and its key.
 #[derive(Debug)]
-pub struct Changes {
+pub(crate) struct Changes {
     paths: Vec<PathBuf>,
     /// Of the files when they were last read.
     read: Vec<Stamp>,
@@ -25,7 +25,7 @@ pub struct Changes {
 
 impl Changes {
     /// To be made before the files are read: what changes meanwhile is then seen.
-    pub fn new(paths: Vec<PathBuf>) -> Self {
+    pub(crate) fn new(paths: Vec<PathBuf>) -> Self {
         let read = stamps(&paths);
         Self {
             last: read.clone(),
@@ -36,7 +36,7 @@ impl Changes {
     }
 
     /// The files are to be read now, whether they changed or not.
-    pub fn begin(&mut self) {
+    pub(crate) fn begin(&mut self) {
         self.read = stamps(&self.paths);
         self.last.clone_from(&self.read);
         self.fault = None;
@@ -45,7 +45,7 @@ impl Changes {
     /// Looks at the files. Whether they should be read again: they did not change since the last look, so that several can
     /// be replaced one after the other, and they differ from what was read, or could not be used then. Not every reason
     /// for that is seen at the files themselves: a folder above may have had wrong rights.
-    pub fn have_settled(&mut self) -> bool {
+    pub(crate) fn have_settled(&mut self) -> bool {
         let now = stamps(&self.paths);
         let has_changed = self.read != now;
         let is_settled = self.last == now && (has_changed || self.fault.is_some());
@@ -58,7 +58,7 @@ impl Changes {
     }
 
     /// What came of reading them. Whether that is news: the same fault of the same files is told once.
-    pub fn is_news<T, E: Error>(&mut self, read: &Result<T, E>) -> bool {
+    pub(crate) fn is_news<T, E: Error>(&mut self, read: &Result<T, E>) -> bool {
         let fault = read.as_ref().err().map(|error| {
             let mut text = error.to_string();
             let mut cause = error.source();

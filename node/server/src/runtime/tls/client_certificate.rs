@@ -17,7 +17,7 @@ use crate::runtime::tls::client_verifier::ExpiredPolicy;
 
 /// What a client's certificate is worth.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ClientCertificate {
+pub(crate) enum ClientCertificate {
     /// The client holds the private key.
     Proven(ProvenCertificate),
     /// The client sent it, and that is all.
@@ -28,13 +28,13 @@ pub enum ClientCertificate {
 
 /// A certificate that a proxy has seen; only its fingerprint is known here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct VouchedCertificate {
+pub(crate) struct VouchedCertificate {
     fingerprint: Fingerprint,
     expired: ExpiredPolicy,
 }
 
 impl VouchedCertificate {
-    pub fn new(fingerprint: Fingerprint, expired: ExpiredPolicy) -> Self {
+    pub(crate) fn new(fingerprint: Fingerprint, expired: ExpiredPolicy) -> Self {
         Self {
             fingerprint,
             expired,
@@ -42,7 +42,7 @@ impl VouchedCertificate {
     }
 
     /// By which its owner is found.
-    pub fn fingerprint(&self) -> Fingerprint {
+    pub(crate) fn fingerprint(&self) -> Fingerprint {
         self.fingerprint
     }
 
@@ -51,26 +51,27 @@ impl VouchedCertificate {
     /// # Errors
     ///
     /// If it has expired, and such ones are refused.
-    pub fn check(&self, stored: &[u8]) -> Result<(), UnsupportedCertificate> {
+    pub(crate) fn check(&self, stored: &[u8]) -> Result<(), UnsupportedCertificate> {
         check_end(stored, self.expired, UnixTime::now())
     }
 }
 
 /// A certificate whose private key the peer holds; made nowhere but from a handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProvenCertificate {
+pub(crate) struct ProvenCertificate {
     fingerprint: Fingerprint,
     kind: KeyKind,
 }
 
 impl ProvenCertificate {
     /// By which its owner is found.
-    pub fn fingerprint(&self) -> Fingerprint {
+    pub(crate) fn fingerprint(&self) -> Fingerprint {
         self.fingerprint
     }
 
     /// What kind of key was proven.
-    pub fn kind(&self) -> KeyKind {
+    #[cfg(test)]
+    pub(crate) fn kind(&self) -> KeyKind {
         self.kind
     }
 
@@ -86,7 +87,7 @@ impl ProvenCertificate {
 
 impl TlsServer {
     /// What the client's certificate is worth, if it sent one, now; of a session whose handshake is done.
-    pub fn client_certificate(&self, session: &TlsSession) -> Option<ClientCertificate> {
+    pub(crate) fn client_certificate(&self, session: &TlsSession) -> Option<ClientCertificate> {
         certificate_of(session, self.expired, UnixTime::now())
     }
 }
@@ -146,6 +147,6 @@ fn check_end(
 /// # Errors
 ///
 /// Why no handshake could prove it, or that it is no certificate.
-pub fn key_kind(certificate: &[u8]) -> Result<KeyKind, UnsupportedCertificate> {
+pub(crate) fn key_kind(certificate: &[u8]) -> Result<KeyKind, UnsupportedCertificate> {
     SubjectKey::of(certificate).map(|key| key.kind)
 }

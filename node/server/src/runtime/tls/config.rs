@@ -70,7 +70,7 @@ impl TlsServer {
         })
     }
 
-    pub fn client_auth(&self) -> ClientAuth {
+    pub(crate) fn client_auth(&self) -> ClientAuth {
         self.client_auth
     }
 

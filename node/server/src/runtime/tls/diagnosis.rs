@@ -10,14 +10,14 @@ const LEGACY: &str =
     "update the client, or terminate TLS at a proxy; see \"Legacy TLS\" in the manual";
 
 #[derive(Debug)]
-pub struct Diagnosis {
+pub(crate) struct Diagnosis {
     /// Ends with the words of the TLS library.
     pub cause: String,
     pub remedy: Option<&'static str>,
 }
 
 impl TlsServer {
-    pub fn diagnose(&self, error: &HandshakeError) -> Diagnosis {
+    pub(crate) fn diagnose(&self, error: &HandshakeError) -> Diagnosis {
         let details = WithCauses(error).to_string();
         let HandshakeError::Records(RecordError::Tls(error)) = error else {
             // Many clients reject a certificate by closing the connection, without an alert.

@@ -37,7 +37,7 @@ pub enum HandshakeError {
 
 /// A connection whose handshake is done, with what has arrived and not been used.
 #[derive(Debug)]
-pub struct TlsConnection {
+pub(crate) struct TlsConnection {
     pub session: TlsSession,
     /// The name that the client asked for (SNI), in lower case.
     pub server_name: Option<Box<str>>,
@@ -54,7 +54,7 @@ pub struct TlsConnection {
 /// # Errors
 ///
 /// [`HandshakeError`]; an alert has been sent if there is one. `Closed` without a byte from the peer is a probe.
-pub async fn shake_hands(
+pub(crate) async fn shake_hands(
     stream: &mut TcpStream,
     server: &TlsServer,
     first: Vec<u8>,
@@ -82,7 +82,10 @@ impl TlsConnection {
     /// # Errors
     ///
     /// [`HandshakeError`].
-    pub async fn read_some(&mut self, stream: &mut TcpStream) -> Result<bool, HandshakeError> {
+    pub(crate) async fn read_some(
+        &mut self,
+        stream: &mut TcpStream,
+    ) -> Result<bool, HandshakeError> {
         if self.closed {
             return Ok(false);
         }
@@ -103,7 +106,7 @@ impl TlsConnection {
     /// # Errors
     ///
     /// [`HandshakeError`].
-    pub async fn send(
+    pub(crate) async fn send(
         &mut self,
         stream: &mut TcpStream,
         plain: &[u8],

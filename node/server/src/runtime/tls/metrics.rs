@@ -48,7 +48,7 @@ pub fn handshake_done(listener: &'static str, took: Duration) {
 }
 
 /// Counts a handshake that failed.
-pub fn handshake_failed(listener: &'static str) {
+pub(crate) fn handshake_failed(listener: &'static str) {
     counter!(HANDSHAKES, "listener" => listener, "result" => "failed").increment(1);
 }
 

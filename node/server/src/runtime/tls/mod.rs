@@ -28,17 +28,22 @@ mod session_test;
 #[cfg(test)]
 pub(crate) mod testing;
 
-pub use changes::Changes;
-pub use client_certificate::{ClientCertificate, ProvenCertificate, VouchedCertificate, key_kind};
+pub(crate) use changes::Changes;
+#[cfg(test)]
+pub(crate) use client_certificate::ProvenCertificate;
+pub(crate) use client_certificate::{ClientCertificate, VouchedCertificate, key_kind};
 pub use client_verifier::ExpiredPolicy;
 pub use config::TlsServer;
 pub(crate) use config::peek_hello;
-pub use diagnosis::Diagnosis;
-pub use handshake::{HandshakeError, TlsConnection, shake_hands};
+pub(crate) use diagnosis::Diagnosis;
+pub use handshake::HandshakeError;
+pub(crate) use handshake::{TlsConnection, shake_hands};
 pub use key_pair::{CertificateFiles, ConfigError};
 pub use key_proof::proves_key;
 pub use mainstay_files::x509::{dns_names, not_after};
 pub use resolver::canonical_server_name;
 pub use server_certificates::{ClientAuth, ServerCertificates};
-pub use session::{Progress, RecordError, TlsSession};
-pub use subject_key::{KeyKind, UnsupportedCertificate, public_key};
+pub use session::RecordError;
+pub(crate) use session::{Progress, TlsSession};
+pub(crate) use subject_key::public_key;
+pub use subject_key::{KeyKind, UnsupportedCertificate};

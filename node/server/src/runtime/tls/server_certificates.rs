@@ -127,7 +127,8 @@ impl ServerCertificates {
     /// # Errors
     ///
     /// What cannot be used, named.
-    pub fn reload(&self) -> Result<(), ConfigError> {
+    #[cfg(test)]
+    pub(crate) fn reload(&self) -> Result<(), ConfigError> {
         self.changes().begin();
         self.read_again().0
     }

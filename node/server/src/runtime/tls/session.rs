@@ -39,7 +39,7 @@ pub enum RecordError {
 
 /// What became of some incoming bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Progress {
+pub(crate) struct Progress {
     /// So many bytes at the front are done with; the rest must be given again with more behind it.
     pub consumed: usize,
     /// The peer said that nothing more will come.
@@ -47,7 +47,7 @@ pub struct Progress {
 }
 
 /// A TLS server connection without buffers.
-pub struct TlsSession {
+pub(crate) struct TlsSession {
     // Boxed: a shard keeps it beside plain connections, which must not pay for it.
     inner: Box<UnbufferedServerConnection>,
     /// Plain bytes of the largest record that is sent.
@@ -66,16 +66,12 @@ impl std::fmt::Debug for TlsSession {
 }
 
 impl TlsSession {
-    /// A session before its first byte.
-    ///
-    /// # Errors
-    ///
-    /// What rustls has against the configuration.
-    pub fn new(server: &TlsServer) -> Result<Self, RecordError> {
+    #[cfg(test)]
+    pub(crate) fn new(server: &TlsServer) -> Result<Self, RecordError> {
         Self::for_hello(server, &[])
     }
 
-    /// As [`Self::new`], with the cheapest key exchange that the ClientHello allows. It does not consume `hello`.
+    /// A session before its first byte, with the cheapest key exchange that the ClientHello allows. It does not consume `hello`.
     pub(super) fn for_hello(server: &TlsServer, hello: &[u8]) -> Result<Self, RecordError> {
         let inner = Box::new(UnbufferedServerConnection::new(server.config(hello))?);
         Ok(Self {
@@ -92,7 +88,7 @@ impl TlsSession {
     }
 
     /// That certificate and the others that came with it.
-    pub fn peer_chain(&self) -> &[CertificateDer<'static>] {
+    pub(crate) fn peer_chain(&self) -> &[CertificateDer<'static>] {
         if self.failed || !self.established {
             return &[];
         }
@@ -100,7 +96,7 @@ impl TlsSession {
     }
 
     /// Whether the handshake is done.
-    pub fn is_established(&self) -> bool {
+    pub(crate) fn is_established(&self) -> bool {
         self.established
     }
 
@@ -110,7 +106,7 @@ impl TlsSession {
     /// # Errors
     ///
     /// [`RecordError`]; what was decrypted before it is in `plain`. The session is good for nothing then.
-    pub fn receive(
+    pub(crate) fn receive(
         &mut self,
         incoming: &mut [u8],
         plain: &mut Vec<u8>,
@@ -184,7 +180,7 @@ impl TlsSession {
     /// # Errors
     ///
     /// [`RecordError::NotReady`] before the handshake is done or after the end.
-    pub fn send(&mut self, plain: &[u8], out: &mut Vec<u8>) -> Result<(), RecordError> {
+    pub(crate) fn send(&mut self, plain: &[u8], out: &mut Vec<u8>) -> Result<(), RecordError> {
         let records = plain
             .len()
             .div_ceil(usize::from(self.max_record_bytes))
@@ -194,7 +190,7 @@ impl TlsSession {
     }
 
     /// Appends the alert that says that nothing more will come.
-    pub fn send_end(&mut self, out: &mut Vec<u8>) {
+    pub(crate) fn send_end(&mut self, out: &mut Vec<u8>) {
         // A connection that is about to be closed anyway is closed without it.
         let _ = self.with_traffic(out, RECORD_OVERHEAD, |traffic, room| {
             traffic.queue_close_notify(room)

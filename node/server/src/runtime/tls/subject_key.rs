@@ -128,7 +128,7 @@ pub(super) enum Version {
 /// # Errors
 ///
 /// Why its signatures cannot be verified.
-pub fn public_key(info: &[u8]) -> Result<(KeyKind, &[u8]), UnsupportedCertificate> {
+pub(crate) fn public_key(info: &[u8]) -> Result<(KeyKind, &[u8]), UnsupportedCertificate> {
     let key = || {
         let mut parts = Reader(Reader(info).body(SEQUENCE)?);
         parts.body(SEQUENCE)?;

@@ -17,7 +17,7 @@ use super::{ClientIdText, RefusedFilters, ShortText, TopicText};
 
 /// One event of one connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConnectionEvent {
+pub(crate) struct ConnectionEvent {
     pub wall: WallTime,
     /// Whose credentials the connection used.
     pub principal: Principal,
@@ -27,7 +27,7 @@ pub struct ConnectionEvent {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EventUser {
+pub(crate) struct EventUser {
     /// The login name; empty for the anonymous user.
     pub name: ShortText,
     /// Unless the event has it already.
@@ -220,7 +220,7 @@ impl CredentialUsed {
 
 impl ConnectionEvent {
     /// In whose log it stands: that of a registry or broker has its own login and its users, but not its devices.
-    pub fn resource(&self) -> ResourceId {
+    pub(crate) fn resource(&self) -> ResourceId {
         match self.principal.actor {
             Actor::Device(device) => device,
             Actor::Registry | Actor::Broker | Actor::User(_) => self.principal.space.id(),

@@ -67,7 +67,7 @@ impl TopicText {
         Self(Excerpt::new(text, SHOWN_TOPIC_BYTES))
     }
 
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0.text
     }
 }

@@ -23,7 +23,7 @@ impl Level {
     }
 
     /// The level of a number in the API.
-    pub fn of_number(number: u8) -> Option<Self> {
+    pub(crate) fn of_number(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|level| level.number() == number)
     }
 
@@ -72,12 +72,12 @@ impl Levels {
     }
 
     /// The set as bits.
-    pub fn bits(self) -> u8 {
+    pub(crate) fn bits(self) -> u8 {
         self.0
     }
 
     /// The set of these bits.
-    pub fn of_bits(bits: u8) -> Self {
+    pub(crate) fn of_bits(bits: u8) -> Self {
         Self(bits)
     }
 }

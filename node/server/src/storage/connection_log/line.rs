@@ -283,7 +283,7 @@ fn push_ending(line: &mut String, reason: &DisconnectCause) -> Level {
 }
 
 /// Why a connection ended, in the words of the logs.
-pub fn words(why: CloseReason) -> &'static str {
+pub(crate) fn words(why: CloseReason) -> &'static str {
     match why {
         CloseReason::ClientDisconnect => "client disconnected",
         CloseReason::KeepAliveTimeout => "keep-alive timed out",

@@ -8,7 +8,6 @@ use mainstay_core::{protocol::reason::CloseReason, shard::PublishRefusal};
 use super::{ConnectionLimit, EventKind, LoginFailure, line};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::manual_non_exhaustive, reason = "the hidden variant is in use")]
 pub enum LineKind {
     Connected,
     /// `None` for a protocol version or feature that is not available.

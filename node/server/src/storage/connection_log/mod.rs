@@ -30,13 +30,14 @@ mod line_test;
 #[cfg(test)]
 mod log_test;
 
+pub(crate) use event::{ConnectionEvent, EventUser};
 pub use event::{
-    ConnectionEvent, ConnectionLimit, CredentialUsed, DisconnectCause, EventKind, EventUser,
-    LoginFailure, PublishLimit,
+    ConnectionLimit, CredentialUsed, DisconnectCause, EventKind, LoginFailure, PublishLimit,
 };
 pub use excerpt::{ClientIdText, RefusedFilters, ShortText, TopicText};
 pub use level::{Level, Levels};
-pub use line::{LOGIN_REFUSED, names_user, user_field, words as close_words};
+pub(crate) use line::words as close_words;
+pub use line::{LOGIN_REFUSED, names_user, user_field};
 pub use line_kind::LineKind;
 pub use log::{ConnectionLogStore, Options};
 pub use read::{LogLine, LogPage, Order, Query, ReadError};

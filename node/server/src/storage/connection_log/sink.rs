@@ -53,13 +53,13 @@ impl EventSink {
     }
 
     /// A sink that forgets everything, for those who run without a log.
-    pub fn none() -> Self {
+    pub(crate) fn none() -> Self {
         let (queue, _) = mpsc::channel(1);
         Self::new(queue)
     }
 
     /// Takes an event, or drops and counts it where the writer is too far behind. Never waits.
-    pub fn push(&self, event: ConnectionEvent) {
+    pub(crate) fn push(&self, event: ConnectionEvent) {
         match self.queue.try_send(Item::Event(event)) {
             // Closed: the node stops, or nobody wants a log.
             Ok(()) | Err(TrySendError::Closed(_)) => {}

@@ -69,7 +69,7 @@ impl ContentCache {
     ///
     /// # Errors
     /// Contents are no longer written.
-    pub async fn relieve(&mut self) -> Result<(), Error> {
+    pub(crate) async fn relieve(&mut self) -> Result<(), Error> {
         while let Some(batch) = self.surplus() {
             let sent = self.writer.send(Item::Put(batch)).await;
             sent.map_err(|_| Error::Closed)?;
@@ -81,7 +81,7 @@ impl ContentCache {
     ///
     /// # Errors
     /// Contents are no longer written.
-    pub fn relieve_blocking(&mut self) -> Result<(), Error> {
+    pub(crate) fn relieve_blocking(&mut self) -> Result<(), Error> {
         while let Some(batch) = self.surplus() {
             self.put(batch)?;
         }
@@ -93,7 +93,7 @@ impl ContentCache {
     ///
     /// # Errors
     /// Contents cannot be read back, or are no longer written.
-    pub fn tidy<'a>(
+    pub(crate) fn tidy<'a>(
         &self,
         messages: impl IntoIterator<Item = &'a Arc<Message>>,
     ) -> Result<(), Error> {

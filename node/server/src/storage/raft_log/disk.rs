@@ -14,7 +14,7 @@ use std::sync::Arc;
 use super::{error::Error, units::ByteCount};
 
 /// Bytes of a disk that everything but the log leaves free: the log needs some to get smaller.
-pub const LEAVE_FREE: ByteCount = ByteCount::mib(4);
+pub(crate) const LEAVE_FREE: ByteCount = ByteCount::mib(4);
 
 /// One folder. Names are plain file names, without a separator.
 pub trait Folder: Debug + Send + Sync + 'static {
@@ -99,7 +99,7 @@ pub trait LogFile: Debug + Send + Sync + 'static {
 
 /// A folder of the real file system.
 #[derive(Debug)]
-pub struct DiskFolder {
+pub(crate) struct DiskFolder {
     path: PathBuf,
     /// Held open for the syncs: they must not fail because the process has too many files open.
     folder: fs::File,
@@ -113,7 +113,7 @@ impl DiskFolder {
     ///
     /// # Errors
     /// `Error::Io` when a folder cannot be made or opened, or its parent cannot be synced.
-    pub fn open(path: &Path) -> Result<Self, Error> {
+    pub(crate) fn open(path: &Path) -> Result<Self, Error> {
         make_durable(path)?;
         let folder = fs::File::open(path);
         Ok(Self {

@@ -81,20 +81,20 @@ impl Error {
 
     /// Returns whether the disk, or what this process may use of it, is full.
     #[must_use]
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_full(source.kind()))
     }
 
     /// Returns whether the disk is full or too many files are open: what ends without a new start, so that it is worth to
     /// wait and to try again.
     #[must_use]
-    pub fn is_shortage(&self) -> bool {
+    pub(crate) fn is_shortage(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_shortage(source))
     }
 
     /// Returns whether data that was durable is damaged or missing.
     #[must_use]
-    pub fn is_damage(&self) -> bool {
+    pub(crate) fn is_damage(&self) -> bool {
         matches!(self, Self::Damaged { .. } | Self::Missing { .. })
     }
 
@@ -126,7 +126,7 @@ pub fn is_shortage(error: &io::Error) -> bool {
 }
 
 /// Returns whether an error of this module that became one of I/O is [`Error::is_damage`].
-pub fn is_damage(error: &io::Error) -> bool {
+pub(crate) fn is_damage(error: &io::Error) -> bool {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
     inner.is_some_and(Error::is_damage)
 }

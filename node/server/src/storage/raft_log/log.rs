@@ -64,7 +64,7 @@ impl RaftLog {
     /// # Errors
     /// `Error::Damaged` or `Error::Missing` when something that was durable is not there any more,
     /// `Error::Io` when the disk fails.
-    pub fn open(folder: Arc<dyn Folder>, mut options: Options) -> Result<Self, Error> {
+    pub(crate) fn open(folder: Arc<dyn Folder>, mut options: Options) -> Result<Self, Error> {
         let (least, max) = SEGMENT_SIZES;
         let room = folder
             .room()
@@ -141,7 +141,7 @@ impl RaftLog {
     ///
     /// # Errors
     /// `Error::Io`.
-    pub fn exists(folder: &dyn Folder) -> Result<bool, Error> {
+    pub(crate) fn exists(folder: &dyn Folder) -> Result<bool, Error> {
         let names = folder
             .names()
             .map_err(Error::io("list", &folder.path("")))?;
@@ -150,7 +150,7 @@ impl RaftLog {
 
     /// Returns a reader of this log.
     #[must_use]
-    pub fn reader(&self) -> Reader {
+    pub(crate) fn reader(&self) -> Reader {
         self.reader.clone()
     }
 
@@ -191,7 +191,7 @@ impl RaftLog {
     ///
     /// # Errors
     /// `Error::Stopped` or `Error::Closed`: the vote must not be acted upon.
-    pub async fn save_vote(&mut self, vote: Bytes) -> Result<(), Error> {
+    pub(crate) async fn save_vote(&mut self, vote: Bytes) -> Result<(), Error> {
         let (tell, told) = oneshot::channel();
         let done = Completion::new(move |result| {
             // Who does not wait any more does not care.
@@ -206,7 +206,7 @@ impl RaftLog {
     ///
     /// # Errors
     /// `Error::Stopped` or `Error::Closed`.
-    pub async fn save_committed(&mut self, id: Bytes) -> Result<(), Error> {
+    pub(crate) async fn save_committed(&mut self, id: Bytes) -> Result<(), Error> {
         self.reader.shared.check()?;
         self.reader.shared.lock().committed = Some(id.clone());
         self.committed = Some(id);
@@ -221,7 +221,7 @@ impl RaftLog {
     ///
     /// # Errors
     /// `Error::Stopped` or `Error::Closed`.
-    pub async fn truncate(&mut self, from: Index) -> Result<(), Error> {
+    pub(crate) async fn truncate(&mut self, from: Index) -> Result<(), Error> {
         self.send_committed().await?;
         let place = self.place().await?;
         let mut state = self.reader.shared.lock();
@@ -236,7 +236,7 @@ impl RaftLog {
     ///
     /// # Errors
     /// `Error::Stopped` or `Error::Closed`.
-    pub async fn purge(&mut self, upto: Index, id: Bytes) -> Result<(), Error> {
+    pub(crate) async fn purge(&mut self, upto: Index, id: Bytes) -> Result<(), Error> {
         self.send_committed().await?;
         let place = self.place().await?;
         let mut state = self.reader.shared.lock();
@@ -304,7 +304,7 @@ fn start_new(folder: &dyn Folder, options: Options) -> Result<RecoveredLog, Erro
 
 /// Reads the log. Sees everything that was accepted, also what is not yet durable, but for the vote.
 #[derive(Debug, Clone)]
-pub struct Reader {
+pub(crate) struct Reader {
     shared: Arc<SharedView>,
     queue: mpsc::WeakSender<Command>,
 }
@@ -315,7 +315,7 @@ impl Reader {
     ///
     /// # Errors
     /// `Error::Stopped`.
-    pub fn plan(&self, from: Index, to: Index, limit: ByteCount) -> Result<Plan, Error> {
+    pub(crate) fn plan(&self, from: Index, to: Index, limit: ByteCount) -> Result<Plan, Error> {
         self.shared.check()?;
         Ok(self.shared.lock().plan(from, to, limit))
     }
@@ -324,7 +324,7 @@ impl Reader {
     ///
     /// # Errors
     /// `Error::Stopped`.
-    pub fn range(&self) -> Result<(Index, Index), Error> {
+    pub(crate) fn range(&self) -> Result<(Index, Index), Error> {
         self.shared.check()?;
         let Extent { first, next, .. } = self.shared.lock().extent;
         Ok((first, next.max(first)))
@@ -332,13 +332,13 @@ impl Reader {
 
     /// Returns the bytes that the durable entries `from..to` take on the disk.
     #[must_use]
-    pub fn bytes(&self, from: Index, to: Index) -> ByteCount {
+    pub(crate) fn bytes(&self, from: Index, to: Index) -> ByteCount {
         ByteCount(self.shared.lock().positions.bytes(from, to))
     }
 
     /// Returns the first entry from which on those before `to` take no more than `max` on the disk.
     #[must_use]
-    pub fn last_bytes(&self, to: Index, max: ByteCount) -> Index {
+    pub(crate) fn last_bytes(&self, to: Index, max: ByteCount) -> Index {
         self.shared.lock().positions.last_bytes(to, max.0)
     }
 
@@ -357,7 +357,7 @@ impl Reader {
 
     /// Returns the last frame that is durable, also after the log was closed.
     #[must_use]
-    pub fn last_sync(&self) -> LastSync {
+    pub(crate) fn last_sync(&self) -> LastSync {
         self.shared.lock().last_sync
     }
 
@@ -365,7 +365,7 @@ impl Reader {
     ///
     /// # Errors
     /// `Error::Stopped`.
-    pub fn vote(&self) -> Result<Option<Bytes>, Error> {
+    pub(crate) fn vote(&self) -> Result<Option<Bytes>, Error> {
         self.shared.check()?;
         Ok(self.shared.lock().vote.clone())
     }
@@ -374,7 +374,7 @@ impl Reader {
     ///
     /// # Errors
     /// `Error::Stopped`.
-    pub fn committed(&self) -> Result<Option<Bytes>, Error> {
+    pub(crate) fn committed(&self) -> Result<Option<Bytes>, Error> {
         self.shared.check()?;
         Ok(self.shared.lock().committed.clone())
     }
@@ -383,7 +383,7 @@ impl Reader {
     ///
     /// # Errors
     /// `Error::Stopped`.
-    pub fn purged(&self) -> Result<Option<Bytes>, Error> {
+    pub(crate) fn purged(&self) -> Result<Option<Bytes>, Error> {
         self.shared.check()?;
         Ok(self.shared.lock().purged.clone())
     }

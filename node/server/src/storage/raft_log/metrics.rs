@@ -5,10 +5,10 @@
 use metrics::Unit;
 
 /// Histogram, seconds: one fsync of the log.
-pub const WAL_FSYNC_DURATION: &str = "mainstay_wal_fsync_duration_seconds";
+pub(crate) const WAL_FSYNC_DURATION: &str = "mainstay_wal_fsync_duration_seconds";
 
 /// Gauge, bytes: the files of the log, with those prepared for later.
-pub const WAL_BYTES: &str = "mainstay_wal_bytes";
+pub(crate) const WAL_BYTES: &str = "mainstay_wal_bytes";
 
 /// Describes every metric of this module.
 pub fn describe_metrics() {

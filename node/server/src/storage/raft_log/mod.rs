@@ -24,14 +24,17 @@ mod view;
 mod window;
 mod writer;
 
-pub use disk::{DiskFolder, DiskSpace, Folder, LEAVE_FREE, LogFile};
-pub use error::{Error, is_damage, is_shortage};
+pub(crate) use disk::{DiskFolder, LEAVE_FREE};
+pub use disk::{DiskSpace, Folder, LogFile};
+pub(crate) use error::is_damage;
+pub use error::{Error, is_shortage};
 pub use leftovers::wait_for_room;
-pub use log::{RaftLog, Reader};
-pub use options::Options;
-pub use snapshot::{Snapshot, SnapshotReader, SnapshotWriter, Snapshots};
+pub use log::RaftLog;
+pub(crate) use log::Reader;
+pub(crate) use options::Options;
+pub(crate) use snapshot::{Snapshot, SnapshotReader, SnapshotWriter, Snapshots};
 pub use units::{ByteCount, Index};
-pub use view::{LastSync, Plan};
+pub use view::Plan;
 
 #[cfg(test)]
 mod damage_test;

@@ -8,7 +8,7 @@ pub(super) const FIRST_SEGMENT: ByteCount = ByteCount::mib(1);
 
 /// How a log is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Options {
+pub(crate) struct Options {
     /// Size of a segment file. Default 64 MiB, 4 KiB to 1 GiB. Smaller ones purge in smaller steps.
     pub segment_size: ByteCount,
     /// Entries kept in memory when they are on disk already. Default 16 MiB: what a follower that

@@ -35,7 +35,7 @@ const PART_SUFFIX: &str = ".part";
 
 /// The folder of the snapshots of one node. Has one owner; writers and readers are made by it.
 #[derive(Debug, Clone)]
-pub struct Snapshots {
+pub(crate) struct Snapshots {
     folder: Arc<dyn Folder>,
     /// Numbers the parts: one may be built while another of the same index arrives from a peer.
     parts: Arc<AtomicU64>,
@@ -48,7 +48,7 @@ impl Snapshots {
     ///
     /// # Errors
     /// `Error::Io`.
-    pub fn open(folder: Arc<dyn Folder>) -> Result<Self, Error> {
+    pub(crate) fn open(folder: Arc<dyn Folder>) -> Result<Self, Error> {
         for name in names(&*folder)? {
             if is_part(&name) {
                 folder
@@ -69,7 +69,7 @@ impl Snapshots {
 
     /// Returns the bytes of the snapshots that are being written.
     #[must_use]
-    pub fn part_bytes(&self) -> ByteCount {
+    pub(crate) fn part_bytes(&self) -> ByteCount {
         ByteCount(self.part_bytes.load(Ordering::Relaxed))
     }
 
@@ -77,7 +77,7 @@ impl Snapshots {
     ///
     /// # Errors
     /// `Error::Io`.
-    pub fn has_room_for(&self, length: ByteCount) -> Result<bool, Error> {
+    pub(crate) fn has_room_for(&self, length: ByteCount) -> Result<bool, Error> {
         let room = self.folder.room();
         let room = room.map_err(Error::io(
             "read the free disk space of",
@@ -90,7 +90,7 @@ impl Snapshots {
     ///
     /// # Errors
     /// `Error::Io`, or `Error::TooLarge` for meta above 1 MiB.
-    pub fn create(&self, index: Index, meta: &[u8]) -> Result<SnapshotWriter, Error> {
+    pub(crate) fn create(&self, index: Index, meta: &[u8]) -> Result<SnapshotWriter, Error> {
         if meta.len() > MAX_META {
             let size = ByteCount(meta.len() as u64);
             return Err(Error::TooLarge { size });
@@ -128,7 +128,7 @@ impl Snapshots {
     ///
     /// # Errors
     /// `Error::Io`, or `Error::Damaged`: the log has been purged up to it, so there is no other.
-    pub fn latest(&self) -> Result<Option<Snapshot>, Error> {
+    pub(crate) fn latest(&self) -> Result<Option<Snapshot>, Error> {
         match self.indexes()?.last() {
             Some(index) => Snapshot::open(&*self.folder, *index).map(Some),
             None => Ok(None),
@@ -139,7 +139,7 @@ impl Snapshots {
     ///
     /// # Errors
     /// `Error::Io`; what is left is removed next time.
-    pub fn remove_older(&self, keep: &Snapshot) -> Result<(), Error> {
+    pub(crate) fn remove_older(&self, keep: &Snapshot) -> Result<(), Error> {
         let older: Vec<_> = self.indexes()?;
         for index in older.into_iter().filter(|index| *index < keep.index) {
             let name = file_name(index);
@@ -180,7 +180,7 @@ fn file_name(index: Index) -> String {
 
 /// A snapshot being written. Dropped without `finish`, it leaves nothing.
 #[derive(Debug)]
-pub struct SnapshotWriter {
+pub(crate) struct SnapshotWriter {
     folder: Arc<dyn Folder>,
     file: Arc<dyn LogFile>,
     part: String,
@@ -217,7 +217,7 @@ impl SnapshotWriter {
     ///
     /// # Errors
     /// `Error::Io`.
-    pub fn write(&mut self, mut bytes: &[u8]) -> Result<(), Error> {
+    pub(crate) fn write(&mut self, mut bytes: &[u8]) -> Result<(), Error> {
         while !bytes.is_empty() {
             if self.chunk.is_empty() {
                 self.chunk.resize(CRC as usize, 0);
@@ -238,7 +238,8 @@ impl SnapshotWriter {
     ///
     /// # Errors
     /// `Error::Io`; then there is no new snapshot.
-    pub fn finish(self) -> Result<Snapshot, Error> {
+    #[cfg(test)]
+    pub(crate) fn finish(self) -> Result<Snapshot, Error> {
         self.finish_with(|| {})
     }
 
@@ -246,7 +247,7 @@ impl SnapshotWriter {
     ///
     /// # Errors
     /// `Error::Io`.
-    pub fn finish_with(mut self, named: impl FnOnce()) -> Result<Snapshot, Error> {
+    pub(crate) fn finish_with(mut self, named: impl FnOnce()) -> Result<Snapshot, Error> {
         self.flush()?;
         let header = Header {
             index: self.index,
@@ -311,7 +312,7 @@ impl SnapshotWriter {
 
 /// A whole, durable snapshot; a cheap handle that stays readable when the file is removed.
 #[derive(Debug, Clone)]
-pub struct Snapshot {
+pub(crate) struct Snapshot {
     path: String,
     file: Arc<dyn LogFile>,
     index: Index,
@@ -362,25 +363,25 @@ impl Snapshot {
 
     /// Returns the index of the last entry that the state contains.
     #[must_use]
-    pub fn index(&self) -> Index {
+    pub(crate) fn index(&self) -> Index {
         self.index
     }
 
     /// Returns the meta bytes.
     #[must_use]
-    pub fn meta(&self) -> &[u8] {
+    pub(crate) fn meta(&self) -> &[u8] {
         &self.meta
     }
 
     /// Returns the size of the state.
     #[must_use]
-    pub fn length(&self) -> ByteCount {
+    pub(crate) fn length(&self) -> ByteCount {
         ByteCount(self.length)
     }
 
     /// Returns a reader that gives the state's chunks in order.
     #[must_use]
-    pub fn reader(&self) -> SnapshotReader {
+    pub(crate) fn reader(&self) -> SnapshotReader {
         SnapshotReader {
             snapshot: self.clone(),
             offset: (HEADER + self.meta.len()) as u64,
@@ -391,7 +392,7 @@ impl Snapshot {
 
 /// Gives the state in chunks of at most 1 MiB, each checked.
 #[derive(Debug)]
-pub struct SnapshotReader {
+pub(crate) struct SnapshotReader {
     snapshot: Snapshot,
     offset: u64,
     left: u64,
@@ -402,7 +403,7 @@ impl SnapshotReader {
     ///
     /// # Errors
     /// `Error::Io`, or `Error::Damaged` with the offset of the chunk.
-    pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
+    pub(crate) fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
         let length = usize::try_from(self.left).map_or(CHUNK, |left| left.min(CHUNK));
         if length == 0 {
             return Ok(None);

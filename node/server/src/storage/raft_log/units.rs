@@ -29,13 +29,13 @@ pub struct ByteCount(pub u64);
 impl ByteCount {
     /// Returns `n` KiB.
     #[must_use]
-    pub const fn kib(n: u64) -> Self {
+    pub(crate) const fn kib(n: u64) -> Self {
         Self(n << 10)
     }
 
     /// Returns `n` MiB.
     #[must_use]
-    pub const fn mib(n: u64) -> Self {
+    pub(crate) const fn mib(n: u64) -> Self {
         Self(n << 20)
     }
 }

@@ -25,7 +25,7 @@ pub(super) struct Generation(u64);
 
 /// The last frame that is durable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct LastSync {
+pub(crate) struct LastSync {
     /// Frames are numbered over the whole life of a log, so this never decreases unless data is lost.
     pub frame: u64,
     /// How long its sync took; zero if an earlier process wrote it.
@@ -174,7 +174,7 @@ pub struct Plan {
 impl Plan {
     /// Returns whether `load` will touch no file.
     #[must_use]
-    pub fn is_in_memory(&self) -> bool {
+    pub(crate) fn is_in_memory(&self) -> bool {
         self.runs.is_empty()
     }
 
@@ -182,7 +182,7 @@ impl Plan {
     ///
     /// # Errors
     /// `Error::Io`, or `Error::Damaged` when the disk gives back something else than was written.
-    pub fn load(self) -> Result<Vec<(Index, Bytes)>, Error> {
+    pub(crate) fn load(self) -> Result<Vec<(Index, Bytes)>, Error> {
         if self.runs.is_empty() {
             return Ok(self.memory);
         }

@@ -58,7 +58,7 @@ impl StoredChunk {
         }
     }
 
-    pub fn info(&self) -> &ChunkInfo {
+    pub(crate) fn info(&self) -> &ChunkInfo {
         &self.info
     }
 
@@ -77,11 +77,11 @@ impl StoredChunk {
     }
 
     /// Whether the file was written, and no damage has shown since.
-    pub fn is_present(&self) -> bool {
+    pub(crate) fn is_present(&self) -> bool {
         matches!(self.condition(), Condition::Written | Condition::Synced)
     }
 
-    pub fn is_lost(&self) -> bool {
+    pub(crate) fn is_lost(&self) -> bool {
         self.condition() == Condition::Lost
     }
 
@@ -89,7 +89,7 @@ impl StoredChunk {
     ///
     /// # Errors
     /// `Error::Io`.
-    pub fn write_fetched(&self, data: &[u8]) -> Result<(), Error> {
+    pub(crate) fn write_fetched(&self, data: &[u8]) -> Result<(), Error> {
         self.write(data)?;
         // At once: syncs of the log would wait behind gigabytes of dirty pages.
         self.sync()?;
@@ -98,7 +98,7 @@ impl StoredChunk {
     }
 
     /// Lets a snapshot name a chunk that no peer could supply. It is repaired like a damaged one. Blocks on the disk.
-    pub fn accept_missing(&self) {
+    pub(crate) fn accept_missing(&self) {
         let _access = self.lock();
         if self.condition() == Condition::Absent {
             self.lose("no peer has it");

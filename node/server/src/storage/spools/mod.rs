@@ -12,7 +12,7 @@ mod store;
 mod store_test;
 
 pub use file::StoredChunk;
-pub use store::{ChunkFiles, ChunkStore};
+pub(crate) use store::{ChunkFiles, ChunkStore};
 
 /// The name of the store's directory in a data directory.
-pub const DIRECTORY: &str = "spools";
+pub(crate) const DIRECTORY: &str = "spools";

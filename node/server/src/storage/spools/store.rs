@@ -28,7 +28,7 @@ use crate::{
 static SHORTAGE: Throttle = Throttle::per_minute();
 
 /// The files of one state's chunks; a clone is cheap and keeps them too.
-pub type ChunkFiles = Arc<[Arc<StoredChunk>]>;
+pub(crate) type ChunkFiles = Arc<[Arc<StoredChunk>]>;
 
 /// The chunk files of one log; clones share them. Methods block on the disk unless they say otherwise.
 ///
@@ -36,7 +36,7 @@ pub type ChunkFiles = Arc<[Arc<StoredChunk>]>;
 /// - Only [`Self::sweep`] deletes a file, and only one whose handle nobody holds.
 /// - The store itself holds the handles of each snapshot that a start might load.
 #[derive(Clone)]
-pub struct ChunkStore(Arc<Shared>);
+pub(crate) struct ChunkStore(Arc<Shared>);
 
 struct Shared {
     folder: Arc<dyn Folder>,
@@ -60,7 +60,7 @@ struct Pins {
 
 impl ChunkStore {
     /// Touches no file.
-    pub fn new(folder: Arc<dyn Folder>) -> Self {
+    pub(crate) fn new(folder: Arc<dyn Folder>) -> Self {
         Self(Arc::new(Shared {
             folder,
             files: Mutex::default(),
@@ -76,7 +76,7 @@ impl ChunkStore {
     ///
     /// # Errors
     /// `Error::Io`.
-    pub fn on_disk(path: &Path) -> Result<Self, Error> {
+    pub(crate) fn on_disk(path: &Path) -> Result<Self, Error> {
         Ok(Self::new(Arc::new(DiskFolder::open(path)?)))
     }
 
@@ -84,7 +84,7 @@ impl ChunkStore {
     ///
     /// # Errors
     /// `Error::Io`; the chunk then stays in memory. A missing file is no error.
-    pub fn keep(&self, chunk: &Chunk) -> Result<Arc<StoredChunk>, Error> {
+    pub(crate) fn keep(&self, chunk: &Chunk) -> Result<Arc<StoredChunk>, Error> {
         let file = self.file(chunk.info());
         match chunk.in_memory() {
             Some(data) => file.write(&data)?,
@@ -98,7 +98,7 @@ impl ChunkStore {
     ///
     /// # Errors
     /// As there.
-    pub fn keep_all<'a>(
+    pub(crate) fn keep_all<'a>(
         &self,
         chunks: impl Iterator<Item = &'a Arc<Chunk>>,
     ) -> Result<ChunkFiles, Error> {
@@ -106,7 +106,7 @@ impl ChunkStore {
     }
 
     /// Notes a sealed chunk for [`Self::write_queued`]. Does not block.
-    pub fn queue(&self, chunk: &Arc<Chunk>) {
+    pub(crate) fn queue(&self, chunk: &Arc<Chunk>) {
         lock(&self.0.queued).push_back(Arc::downgrade(chunk));
     }
 
@@ -114,7 +114,7 @@ impl ChunkStore {
     ///
     /// # Errors
     /// Any other `Error::Io`.
-    pub fn write_queued(&self) -> Result<(), Error> {
+    pub(crate) fn write_queued(&self) -> Result<(), Error> {
         loop {
             let Some(next) = lock(&self.0.queued).pop_front() else {
                 return Ok(());
@@ -141,7 +141,7 @@ impl ChunkStore {
     ///
     /// # Errors
     /// `Error::Io`.
-    pub fn sync(&self, files: &[Arc<StoredChunk>]) -> Result<(), Error> {
+    pub(crate) fn sync(&self, files: &[Arc<StoredChunk>]) -> Result<(), Error> {
         if files.is_empty() {
             return Ok(());
         }
@@ -153,20 +153,20 @@ impl ChunkStore {
     }
 
     /// Keeps the files of a snapshot that a start might load. Does not block.
-    pub fn pin(&self, snapshot: Index, files: &ChunkFiles) {
+    pub(crate) fn pin(&self, snapshot: Index, files: &ChunkFiles) {
         let mut pins = lock(&self.0.pins);
         pins.snapshots.insert(snapshot, Arc::clone(files));
     }
 
     /// Releases the files of older snapshots, once this one is durable. Does not block.
-    pub fn unpin_before(&self, snapshot: Index) {
+    pub(crate) fn unpin_before(&self, snapshot: Index) {
         let mut pins = lock(&self.0.pins);
         pins.snapshots.retain(|index, _| *index >= snapshot);
         pins.incoming.take_if(|(index, _)| *index <= snapshot);
     }
 
     /// The handles for a snapshot that is being received. What is fetched into them is kept for the next attempt.
-    pub fn expect(&self, snapshot: Index, chunks: &[ChunkInfo]) -> ChunkFiles {
+    pub(crate) fn expect(&self, snapshot: Index, chunks: &[ChunkInfo]) -> ChunkFiles {
         let files: ChunkFiles = chunks.iter().map(|info| self.file(info)).collect();
         lock(&self.0.pins).incoming = Some((snapshot, Arc::clone(&files)));
         files
@@ -176,20 +176,20 @@ impl ChunkStore {
     ///
     /// # Errors
     /// Too many files are open.
-    pub fn read(&self, info: &ChunkInfo) -> Result<Option<Bytes>, Error> {
+    pub(crate) fn read(&self, info: &ChunkInfo) -> Result<Option<Bytes>, Error> {
         let file = lock(&self.0.files).get(info).cloned();
         file.map_or(Ok(None), |file| file.load())
     }
 
     /// The files that are known to be missing or damaged.
-    pub fn lost(&self) -> Vec<Arc<StoredChunk>> {
+    pub(crate) fn lost(&self) -> Vec<Arc<StoredChunk>> {
         let files = lock(&self.0.files);
         let lost = files.values().filter(|file| file.is_lost());
         lost.cloned().collect()
     }
 
     /// Those of them that a state names. Others are only kept for an older snapshot.
-    pub fn lost_of(&self, state: &Replica) -> Vec<Arc<StoredChunk>> {
+    pub(crate) fn lost_of(&self, state: &Replica) -> Vec<Arc<StoredChunk>> {
         let mut lost = self.lost();
         if !lost.is_empty() {
             let named: BTreeSet<_> = state.spools().chunks().map(|chunk| chunk.info()).collect();
@@ -202,7 +202,7 @@ impl ChunkStore {
     ///
     /// # Errors
     /// Too many files are open.
-    pub fn check_all(&self) -> Result<Vec<ChunkInfo>, Error> {
+    pub(crate) fn check_all(&self) -> Result<Vec<ChunkInfo>, Error> {
         let all: Vec<ChunkInfo> = lock(&self.0.files).keys().copied().collect();
         all.iter().try_for_each(|info| self.read(info).map(drop))?;
         let lost: Vec<ChunkInfo> = self.lost().iter().map(|file| *file.info()).collect();
@@ -211,21 +211,21 @@ impl ChunkStore {
     }
 
     /// Never waits for the disk.
-    pub fn unrepaired(&self) -> Vec<ChunkInfo> {
+    pub(crate) fn unrepaired(&self) -> Vec<ChunkInfo> {
         lock(&self.0.unrepaired).clone()
     }
 
-    pub fn set_unrepaired(&self, chunks: Vec<ChunkInfo>) {
+    pub(crate) fn set_unrepaired(&self, chunks: Vec<ChunkInfo>) {
         *lock(&self.0.unrepaired) = chunks;
     }
 
     /// Sets the number of files that wait for a repair, for the metric. Does not block.
-    pub fn count_missing(&self, files: usize) {
+    pub(crate) fn count_missing(&self, files: usize) {
         self.0.missing.set(files as u64);
     }
 
     /// Whether the store is known to have no chunk. Never waits for the disk.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.files.try_lock().is_ok_and(|files| files.is_empty())
     }
 
@@ -233,7 +233,7 @@ impl ChunkStore {
     ///
     /// # Errors
     /// The first `Error::Io`; the next sweep tries that file again.
-    pub fn sweep(&self) -> Result<(), Error> {
+    pub(crate) fn sweep(&self) -> Result<(), Error> {
         // New holders get a handle from another holder, or from the map under its lock.
         let is_unused = |file: &Arc<StoredChunk>| Arc::strong_count(file) == 1;
         let (mut unused, mut bytes) = (Vec::new(), 0);
@@ -263,7 +263,7 @@ impl ChunkStore {
     ///
     /// # Errors
     /// `Error::Io`.
-    pub fn remove_leftovers(&self) -> Result<(), Error> {
+    pub(crate) fn remove_leftovers(&self) -> Result<(), Error> {
         let (folder, files) = (&self.0.folder, lock(&self.0.files));
         let known: BTreeSet<String> = files.values().map(|file| file.name()).collect();
         let names = folder

@@ -15,7 +15,7 @@ use crate::{
 
 impl Replica {
     /// A session whose full queue would get the message, if publishers have to wait for that in its space.
-    pub fn full_queue(&self, message: &LoggedPublish) -> Option<SessionNumber> {
+    pub(crate) fn full_queue(&self, message: &LoggedPublish) -> Option<SessionNumber> {
         if message.qos == QoS::AtMostOnce || !self.catalog.holds_publishers(&message.space) {
             return None;
         }

@@ -34,7 +34,7 @@ pub use shard_interface::{
 };
 
 /// The first token of links; those of connections are their slots, below it.
-pub const FIRST_TOKEN: usize = 1 << 32;
+pub(crate) const FIRST_TOKEN: usize = 1 << 32;
 /// A sign of life goes out so often, and the peer's is looked for.
 const SIGN_PAUSE: Duration = Duration::from_millis(500);
 /// Between looks at what wakes nobody when it changes: the lease, and a full channel to control.

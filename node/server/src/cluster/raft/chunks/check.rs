@@ -49,7 +49,7 @@ impl RaftHandle {
     }
 
     /// The chunks that this node needs and has not been able to repair yet.
-    pub fn lost_chunks(&self) -> Vec<ChunkInfo> {
+    pub(crate) fn lost_chunks(&self) -> Vec<ChunkInfo> {
         let mut lost = self.shared.chunks.unrepaired();
         for replica in self.shared.node.replicas() {
             lost.extend(replica.shared.chunks.unrepaired());

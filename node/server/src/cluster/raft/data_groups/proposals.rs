@@ -29,7 +29,7 @@ const PROBE_PAUSE: Duration = Duration::from_secs(1);
 impl RaftHandle {
     /// Proposes an entry through the leader of a data group, in the order of the calls and first polls. Gives
     /// `Replica::progress_of` the entry in a state that has applied it, or `None` if it has failed or timed out.
-    pub fn propose_to_group(
+    pub(crate) fn propose_to_group(
         &self,
         group: DataGroupId,
         entry: &Entry,

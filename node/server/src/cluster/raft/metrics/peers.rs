@@ -29,7 +29,7 @@ pub(in crate::cluster::raft) fn round_trip(peer: &str, took: Duration) {
 }
 
 /// Appends the series in the text format of Prometheus.
-pub fn write_peers(text: &mut String) {
+pub(crate) fn write_peers(text: &mut String) {
     // Writing to a string does not fail.
     let _ = lock().write(text);
 }

@@ -90,7 +90,7 @@ impl<'a> Replay<'a> {
         &self.state
     }
 
-    pub fn into_state(self) -> Replica {
+    pub(crate) fn into_state(self) -> Replica {
         self.state
     }
 }

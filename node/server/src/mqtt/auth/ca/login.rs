@@ -23,7 +23,7 @@ use crate::mqtt::auth::issued::{IssuedLogin, Proof};
 /// # Errors
 ///
 /// [`CaRefusal`].
-pub fn verify(
+pub(crate) fn verify(
     catalog: &Catalog,
     space: &SpaceId,
     chain: &[CertificateDer<'_>],

@@ -17,7 +17,7 @@ mod ca_test;
 
 pub use crl::{InvalidCrl, Revocations};
 pub use field::{CertificateField, UnknownField};
-pub use login::verify;
+pub(crate) use login::verify;
 pub use refusal::CaRefusal;
 pub use revocation::RevocationCheck;
 pub use trusted::{InvalidCa, read_trusted};

@@ -21,4 +21,5 @@ mod schedule_test;
 pub use claims::AUDIENCE_CLAIM;
 pub use id_token::{ExpectedIdToken, IdTokenError, PersonClaims};
 pub use refusal::JwtRefusal;
-pub use verifier::{JwtVerifier, is_token};
+pub use verifier::JwtVerifier;
+pub(crate) use verifier::is_token;

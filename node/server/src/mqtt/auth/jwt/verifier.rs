@@ -61,7 +61,7 @@ impl JwtVerifier {
     ///
     /// # Errors
     /// The most specific refusal. The password may still be that of a user.
-    pub async fn verify(
+    pub(crate) async fn verify(
         &self,
         catalog: &Catalog,
         space: &SpaceId,
@@ -130,7 +130,7 @@ impl JwtVerifier {
 }
 
 /// Whether a password has the form of a JWT.
-pub fn is_token(password: &[u8]) -> bool {
+pub(crate) fn is_token(password: &[u8]) -> bool {
     parse(password).is_some()
 }
 
