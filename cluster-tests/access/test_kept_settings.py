@@ -210,3 +210,14 @@ def test_the_commands_keep_settings_on_a_node_that_ignores_masks(cluster, keys):
         rules = broker.cli("role", "set", "guest", "--rule", "deny read secret")["rules"]
         assert broker.cli("role", "set", "guest", "--max-connections", "5")["rules"] == rules
         assert "mainstay-full-queue" in cli(old, "broker", "update", "--id", broker.id, "--labels", "a=b")["labels"]
+
+
+def test_a_list_of_attributes_omits_none_that_a_deny_rule_uses(broker, keys):
+    broker.cli("role", "set", "site", "--rule", "deny read sites/${attr.blocked}/#", "--rule", "allow read #")
+    broker.user("ann", "--role", "site", "--attribute", "blocked=hq")
+    broker.cli("issuer", "set", "sso", *keys, "--attribute", "blocked=hq")
+    for command in ("user", "update", "ann"), ("issuer", "set", "sso"):
+        code, _, err = broker.run(*command, "--attribute", "floor=two")
+        assert code == 1 and 'a deny rule uses the attribute "blocked"' in err, err
+        broker.cli(*command, "--attribute", "floor=two", "--attribute", "blocked=hq")
+    assert "attributes" not in broker.cli("user", "update", "ann", "--clear-attributes")

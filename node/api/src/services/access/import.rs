@@ -1,14 +1,13 @@
 //! ImportUsers: proposes the users that differ from the stored ones as one edit, without an operation.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use mainstay_core::{
     ids::{ResourceId, SpaceId},
     state::{
         catalog::{
-            AccessEdit, Catalog, Change, Edit, IdentitySettings, IdentityUpdate, Password,
-            Resource, ResourceParent, Rule, UserLimits,
+            AccessEdit, Catalog, Change, Edit, IdentityUpdate, Password, Resource, ResourceParent,
         },
         replica::{FeatureLevel, Outcome, Refusal},
     },
@@ -31,6 +30,7 @@ use crate::{
         fields::{self, invalid, within},
         lookup,
         new_user::NewUser,
+        omissions,
     },
 };
 
@@ -130,64 +130,12 @@ fn check<'a>(
             return Err(in_user(access_conflict::login_taken(catalog, device.id)));
         }
         if let Some(stored) = present.and_then(|user| catalog.identity(&user.id)) {
-            check_omissions(catalog, space, &stored.settings, &new.settings).map_err(in_user)?;
+            omissions::check_import(catalog, space, &stored.settings, &new.settings)
+                .map_err(in_user)?;
         }
         users.push((new, present));
     }
     Ok(users)
-}
-
-/// An import replaces a user, so it removes what it omits. That may narrow the user's permissions, but not widen them.
-fn check_omissions(
-    catalog: &Catalog,
-    space: SpaceId,
-    stored: &IdentitySettings,
-    new: &IdentitySettings,
-) -> Result<(), Status> {
-    let denies = |rule: &&Rule| !rule.is_allowed;
-    let role_rules = |roles: &[Arc<str>]| -> Vec<&Rule> {
-        let roles = roles.iter().filter_map(|name| catalog.role(&space, name));
-        roles.flat_map(|role| &role.rules).collect()
-    };
-    let is_denied_by = |attribute: &Arc<str>| {
-        let placeholder = format!("${{attr.{attribute}}}");
-        let mut rules = new
-            .rules
-            .iter()
-            .chain(role_rules(&new.roles))
-            .filter(denies);
-        rules.any(|rule| rule.filter.as_str().contains(&placeholder))
-    };
-    let mut omitted = stored
-        .attributes
-        .keys()
-        .filter(|name| !new.attributes.contains_key(*name));
-    let is_restricting = |role: &Arc<str>| {
-        role_rules(std::slice::from_ref(role)).iter().any(denies)
-            || catalog.role_limits(&space, role) != UserLimits::default()
-    };
-    let (field, restriction) = if stored
-        .rules
-        .iter()
-        .filter(denies)
-        .any(|rule| !new.rules.contains(rule))
-    {
-        ("rules", "a deny rule")
-    } else if stored
-        .roles
-        .iter()
-        .any(|role| !new.roles.contains(role) && is_restricting(role))
-    {
-        ("roles", "a role with a deny rule or a limit")
-    } else if omitted.any(is_denied_by) {
-        ("attributes", "an attribute that a deny rule uses")
-    } else {
-        return Ok(());
-    };
-    Err(Status::failed_precondition(format!(
-        "{field}: the user {} has {restriction}, which the import omits; repeat it, or remove it with UpdateUser first",
-        quoted(&new.login)
-    )))
 }
 
 struct ImportedUser<'a> {

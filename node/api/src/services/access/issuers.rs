@@ -36,7 +36,7 @@ use crate::{
     services::access::{
         ca,
         fields::{self, invalid, within},
-        jwt, login_service, lookup, messages,
+        jwt, login_service, lookup, messages, omissions,
     },
 };
 
@@ -244,6 +244,14 @@ pub(super) async fn set(
         let before = stored.map(|stored| spec_message(&stored.settings, &stored.options));
         let spec = merged(request, before.clone())?;
         let (settings, options) = (settings(space, &spec, stored)?, options(state, &spec)?);
+        if let Some(stored) = stored {
+            let rules = state.catalog().roles(&space).flat_map(|role| &role.rules);
+            let attributes = (
+                &stored.settings.attribute_fields,
+                &settings.attribute_fields,
+            );
+            omissions::check_attributes("spec.attribute_fields", attributes, rules)?;
+        }
         let mut fields = changed_fields::between(
             &before.unwrap_or_default(),
             &spec_message(&settings, &options),

@@ -14,6 +14,7 @@ mod login_service;
 mod lookup;
 mod messages;
 mod new_user;
+mod omissions;
 mod passwords;
 mod roles;
 mod routes;

@@ -39,6 +39,7 @@ use crate::{
         fields::{self, invalid, within},
         lookup, messages,
         new_user::{ANONYMOUS_PASSWORD, NewUser},
+        omissions,
         passwords::NewPasswords,
     },
 };
@@ -279,8 +280,17 @@ pub(super) async fn update(
         let mut user = Resource::clone(stored);
         let mut identity = identity(state.catalog(), stored)?.clone();
         caller.set_name(&identity.settings.login);
+        let attributes = identity.settings.attributes.clone();
         apply(state, spec, &mask, &mut user, &mut identity.settings)
             .map_err(|error| within("user", &error))?;
+        if let ResourceParent::User(space) = stored.parent {
+            let rules = omissions::rules_of(state.catalog(), space, &identity.settings);
+            omissions::check_attributes(
+                "user.attributes",
+                (&attributes, &identity.settings.attributes),
+                rules,
+            )?;
+        }
         if replaces_passwords {
             user.passwords = rotated(stored, keep, &hashed)?;
         }
