@@ -72,6 +72,9 @@ pattern readwrite users/%u/#
 pattern deny users/%u/locked
 pattern deny shared/closed
 
+user test/1
+topic read home/+
+
 user   bob\t
 topic read home/+
 topic write +/+/lock
@@ -530,6 +533,16 @@ def test_a_root_without_a_crl_admits_no_client_of_its_other_cas(site, both):
 
     for broker in brokers:
         assert [is_admitted(broker, *one) for one in ([listed, listed], [sibling, sibling], [ca.root])] == [True, False, False]
+
+
+def test_an_expired_ca_does_not_become_a_trust_anchor(site):
+    ca = Authority(site)
+    expired = ca.root.intermediate("CN=Expired", days=(-30, -1))
+    ca.crl_file.write_bytes(expired.crl())
+    cas = site.write("cas.pem", (ca.root.pem() + expired.pem()).decode())
+    site.configure(entry("alice"), None, ca.listener(free_port()).replace(f"cafile {ca.root.file()}", f"cafile {cas}"))
+    code, _, err = site.attempt()
+    assert code == 1 and "CA certificate 2 has expired" in err and not site.exists(), err
 
 
 def test_a_crl_of_another_ca_leaves_no_broker_behind(site):

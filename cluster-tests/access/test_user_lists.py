@@ -27,6 +27,8 @@ HASHES = {
     "shadow": "!" + BCRYPT,
     "salted": f"hunter2:100:{SHA256}",
     "jasypt": "ENC(hunter2)",
+    "url-safe": "n4bQgYhMfWWaL-qgxVrQFaO_TxsrC4Is0V1sFbDwCgg=",
+    "asp-net": "AQAAAAEAACcQAAAAE" + "hunter2" * 9 + "xy==",
     "dovecot": "{PLAIN}hunter2",
     "go-auth": "PBKDF2$sha512$100000$hunter2hunter2$hunter2hunter2",
 }
@@ -51,7 +53,7 @@ REFUSED = {
     "uneven-spaces": (f"{ID}, hunter2\n{ID[:-1]}2,hunter2\n", ":2:22: the first password follows a space"),
     "joined": ("name,password\nann,hunter2\nusername,pwd\nbob,hunter2\n", ":3:1: the line may be another header"),
     **{name: (f"name,password\nann,hunter2\n{line}\n", ":3:1: the line may be another header or a footer") for name, line in
-       {"other-header": "username,secret", "total": "Total,2", "footer": "Exported by Ann,2027-01-09"}.items()},
+       {"other-header": "username,secret", "total": "Total,2", "count": "Count,1", "footer": "Exported by Ann,2027-01-09"}.items()},
     "long-header": ("devicenamefromportal,secret\n", HEADER),
     "unknown-column": ("логин;пароль;заблокирован\nann;hunter2;да\n", 'the column "заблокирован" may restrict a login'),
     "display-name": ("user_id,name,password\nann,Ann Lee,hunter2\n", 'the column "user_id" may be the login'),
@@ -129,6 +131,28 @@ def test_the_api_removes_no_restriction_that_an_import_omits(cluster, broker, fi
         assert status == 400 and error["code"] == PRECONDITION and f"users[0].{field}: " in error["message"], error
     assert api.get(url)["users"] == [before]
     assert api.call("POST", f"{url}:import", {"users": [whole]}) == (200, {"updated": "1"})
+
+
+def test_an_import_puts_no_allowing_role_before_a_denying_one(broker, file):
+    broker.cli("role", "set", "guard", "--rule", "deny all secret/#")
+    broker.user("ann", "--role", "guard", "--role", "readwrite")
+    file.write_text("name,password\nann,hunter2\n")
+    code, _, err = broker.run("user", "import", file, "--role", "readonly", "--role", "guard")
+    assert code == 1 and "omits or overrides" in err, err
+    assert broker.run("user", "import", file, "--role", "guard", "--role", "readonly")[0] == 0
+
+
+def test_no_issuer_is_imported_after_its_users_have_failed(cluster, broker, tmp_path):
+    export = tmp_path / "export"
+    broker.user("eve", "--role", "readonly")
+    broker.cli("user", "disable", "eve")
+    broker.cli("issuer", "set", "factory", "--ca-cert", pki.root(tmp_path).file(), "--create", "--role", "readwrite")
+    cli(cluster, "export", export, "--folder-id", cluster.folder_id)
+    broker.cli("issuer", "delete", "factory")
+    broker.cli("user", "delete", "eve")
+    (export / "access.json").write_text((export / "access.json").read_text().replace('"readonly"', '"raedonly"'))
+    code, _, err = cluster.run("import", export, "--skip-conflicts")
+    assert code == 1 and "no issuer or route is written" in err and broker.cli("issuer", "list") == [], err
 
 
 def test_an_entry_is_skipped_with_the_conflicting_role_or_user_that_it_needs(cluster, broker, tmp_path):

@@ -135,7 +135,18 @@ impl AccessPlan {
         let is_same_call = |a: &AccessEntry, b: &AccessEntry| {
             a.kind() == ItemKind::User && a.space_id == b.space_id
         };
+        let failed_before = summary.failed();
         for of_kind in self.new.chunk_by(|(a, _), (b, _)| a.kind() == b.kind()) {
+            // An issuer would create a user whose entry has failed, even a disabled one, and a route would admit its clients.
+            let (first, at) = &of_kind[0];
+            if summary.failed() > failed_before
+                && matches!(first.kind(), ItemKind::Issuer | ItemKind::Route)
+            {
+                summary.of(first.kind()).failed += of_kind.len() as u64;
+                let text = "no issuer or route is written after an entry has failed; correct that, and repeat the import";
+                report.problem(&Problem::new(at.clone(), text.to_owned()));
+                continue;
+            }
             let mut calls = of_kind.chunk_by(|(a, _), (b, _)| is_same_call(a, b));
             let mut running = JoinSet::new();
             loop {

@@ -8,7 +8,7 @@ use mainstay_files::{
     x509::Fields,
 };
 use mainstay_proto::mainstay::v1::CertificateTrust;
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::{
     config::{Listener, list},
@@ -63,17 +63,47 @@ impl Authority {
             .map(|file| read_crls(file, &certificates))
             .transpose()?
             .unwrap_or_default();
-        // With CRLs, OpenSSL refuses a client whose issuer has none. So a root without one must not admit clients of its other CAs.
-        certificates.retain(|der| {
-            let subject = Fields::of(der).map(|ca| ca.subject);
-            crls.is_empty() || crls.iter().any(|crl| crl_issuer(crl) == subject)
-        });
+        if !crls.is_empty() {
+            keep_those_with_crls(&mut certificates, &crls, listener.ignores_dates)
+                .map_err(|problem| format!("{place}: {problem}"))?;
+        }
         let trust = CertificateTrust {
             certificates: pem::write_certificates(&certificates),
             ignore_dates: listener.ignores_dates,
         };
         Ok(Some(Self { trust, crls }))
     }
+}
+
+/// With CRLs, OpenSSL refuses a client whose issuer has none. So a root without one must not admit the clients of its other CAs.
+///
+/// # Errors
+/// Without the root, a check would be lost: its name constraints, or the dates of a CA that becomes the trust anchor.
+fn keep_those_with_crls(
+    certificates: &mut Vec<CertificateDer<'static>>,
+    crls: &[Vec<u8>],
+    ignores_dates: bool,
+) -> Result<(), String> {
+    let has_crl = |name: &[u8]| crls.iter().any(|crl| crl_issuer(crl) == Some(name));
+    let now = UnixTime::now().as_secs().cast_signed();
+    for (index, der) in certificates.iter().enumerate() {
+        let problem = match Fields::of(der) {
+            Some(ca) if !has_crl(ca.subject) && ca.has_name_constraints() => {
+                "has name constraints, but no CRL; add its CRL"
+            }
+            Some(ca)
+                if !ignores_dates
+                    && !has_crl(ca.issuer)
+                    && ca.not_after().is_some_and(|end| end < now) =>
+            {
+                "has expired, so Mosquitto refuses all its clients; remove it and its CRL"
+            }
+            _ => continue,
+        };
+        return Err(format!("CA certificate {} {problem}", index + 1));
+    }
+    certificates.retain(|der| Fields::of(der).is_some_and(|ca| has_crl(ca.subject)));
+    Ok(())
 }
 
 fn ca_files(listener: &Listener) -> Result<Vec<Setting<PathBuf>>, String> {

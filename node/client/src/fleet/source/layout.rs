@@ -30,7 +30,17 @@ const HARMLESS_NAMES: &str = "no № name displayname fullname firstname lastnam
                               note notes site location model serial serialnumber registryid created createdat updatedat \
                               issuperuser название имя описание комментарий примечание";
 /// Words that mark a line below the header as another header or a footer, besides the column names.
-const LABELS: [&str; 6] = ["device", "secret", "token", "total", "итого", "всего"];
+const LABELS: [&str; 9] = [
+    "device",
+    "secret",
+    "token",
+    "total",
+    "count",
+    "sum",
+    "rows",
+    "итого",
+    "всего",
+];
 
 pub(super) const FOREIGN_HASHES: &str = "only Mosquitto's hashes and Argon2id can be imported; to take over passwords from \
                                          the old broker at each first login, use `mainstay issuer set --mqtt`";

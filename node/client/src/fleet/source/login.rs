@@ -203,11 +203,14 @@ pub(super) fn resembles_hash(text: &str) -> bool {
                 .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
     });
     let is_encrypted = text.starts_with("enc(") && text.ends_with(')');
+    // ASP.NET Identity writes a version and the number of its algorithm, in base64.
+    let is_asp_net = text.starts_with("aqaaaa") && text.len() >= MIN_HASH_LENGTH;
     // Django and mosquitto-go-auth write `pbkdf2_sha256$…` and `PBKDF2$…`.
     let is_named =
         SCHEMES.iter().any(|scheme| text.starts_with(scheme)) && text.matches('$').count() >= 2;
     is_labelled
         || is_encrypted
+        || is_asp_net
         || text.len() >= MIN_HASH_LENGTH && (is_named || is_crypt_hash(text.as_bytes()))
         || text.split([':', '$']).any(is_digest)
 }
@@ -227,11 +230,13 @@ fn is_digest(text: &str) -> bool {
     } else {
         &[43, 48, 86]
     };
+    // The URL-safe alphabet counts only with padding, since generated passwords have it too.
+    let signs = if text.ends_with('=') { "+/=-_" } else { "+/=" };
     is_hex
         || lengths.contains(&text.len())
             && text
                 .chars()
-                .all(|c| c.is_ascii_alphanumeric() || "+/=".contains(c))
+                .all(|c| c.is_ascii_alphanumeric() || signs.contains(c))
 }
 
 /// Whether a cell begins with a date such as `2027-01-09` or `9.1.2027`.
