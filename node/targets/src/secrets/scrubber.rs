@@ -56,7 +56,7 @@ impl Scrubber {
         scrubber
     }
 
-    /// Replaces secrets with [`MASK`], also in base64, percent-encoded or JSON-escaped, and control characters with spaces.
+    /// Replaces secrets with [`MASK`], also in base64, percent-encoded or escaped for JSON or HTML, and control characters with spaces.
     pub fn scrub(&self, text: &str) -> String {
         self.excerpt(text, text.len())
     }
@@ -113,6 +113,18 @@ impl Scrubber {
             STANDARD_NO_PAD.encode(secret),
             utf8_percent_encode(secret, RESERVED).to_string(),
             escaped.unwrap_or_default().to_owned(),
+            // As PHP's JSON, Go's JSON and HTML escape it.
+            escaped.unwrap_or_default().replace('/', "\\/"),
+            escaped
+                .unwrap_or_default()
+                .replace('&', "\\u0026")
+                .replace('<', "\\u003c")
+                .replace('>', "\\u003e"),
+            secret
+                .replace('&', "&amp;")
+                .replace('<', "&lt;")
+                .replace('>', "&gt;")
+                .replace('"', "&quot;"),
         ]);
     }
 }
@@ -120,5 +132,19 @@ impl Scrubber {
 impl fmt::Debug for Scrubber {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Scrubber").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_is_masked_as_web_frameworks_escape_it() {
+        let mut scrubber = Scrubber::default();
+        scrubber.add("key/a&b");
+        for echo in [r"key\/a&b", r"key/a\u0026b", "key/a&amp;b"] {
+            assert_eq!(scrubber.scrub(echo), MASK, "{echo}");
+        }
     }
 }
