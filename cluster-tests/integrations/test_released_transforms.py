@@ -197,13 +197,17 @@ def test_a_stored_program_drops_no_property_that_its_target_sent():
     with Cluster(1, program=released_binary(INFERRING)) as cluster, contextlib.closing(Webhook()) as hook:
         hook.start()
         broker, text = Broker(cluster), 'strict | {topic: "out", payload}'
-        republisher, webhook = (create(broker, text, target, "in") for target in (REPUBLISH, {"webhook": {"url": hook.url}}))
+        republisher = create(broker, text, REPUBLISH, "in")
+        webhook = create(broker, "strict | {payload}", {"webhook": {"url": hook.url}}, "in")
         restart_with(cluster, binary())
         client = Client5(cluster.nodes[0]["mqtt"], broker.login)
         client.connect("five")
         client.subscribe("out")
         client.publish("in", b"1", user=[("site", "north")])
         assert (republisher.wait_drained().dead_letters, webhook.wait_drained().delivered) == (1, 1)
+        sample = ["--broker", broker.id, "--topic", "in", "--payload", "1", "--user-property", "site=north"]
+        errors = cluster.run("integration", "try", "--transform", text, *sample)[2]
+        assert "no user_properties" in errors, errors
         call(republisher, "PATCH", transform='{topic: "out", payload, user_properties}')
         call(republisher, "POST", "/deadLetters:replay")
         assert client.message().properties == {"user": [("site", "north")]}

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use mainstay_core::{
     forwarding::{Message, Response, ResultBatch, TargetFault, Transformed},
     ids::FolderId,
-    state::integrations::{Integration, MessageId},
+    state::integrations::{EncodedTarget, Integration, MessageId},
 };
 
 use super::{
@@ -53,11 +53,15 @@ impl Transformer {
         }
     }
 
-    /// Compiles the program, and runs it on the sample if there is one.
+    /// Compiles the program, and runs it for `target` on the sample if there is one.
     ///
     /// # Errors
     /// The program could not be run at all.
-    pub async fn trial(&self, sample: Option<(MessageId, Message)>) -> Result<Trial, TrialError> {
+    pub async fn trial(
+        &self,
+        target: &EncodedTarget,
+        sample: Option<(MessageId, Message)>,
+    ) -> Result<Trial, TrialError> {
         let (id, sample) = sample.unzip();
         let message = id
             .zip(sample.as_ref())
@@ -68,7 +72,7 @@ impl Transformer {
             max_bytes: 1,
             is_stepwise: false,
             is_trial: true,
-            sent_properties: 0,
+            sent_properties: properties::sent_by(target),
             messages: Vec::from_iter(message),
         };
         let mut finished = self.tenant.run(job, sample.as_slice()).await;

@@ -15,7 +15,7 @@ use mainstay_core::{
 use mainstay_proto::mainstay::v1::{TransformResult, TryTransformRequest, TryTransformResponse};
 use mainstay_targets::{
     check_result, result_warnings,
-    transform::{StoredProgram, Transformer, Trial, TrialError},
+    transform::{StoredProgram, Transformer, Trial, TrialError, with_program},
 };
 use tonic::Status;
 
@@ -35,8 +35,9 @@ pub(in crate::services) async fn check(
     folder: Option<FolderId>,
     program: &str,
 ) -> Result<Vec<String>, Status> {
-    let program = StoredProgram::new(program);
-    let warnings = run(context, folder, program, None).await?.warnings;
+    let warnings = run(context, folder, &without_target(program), None)
+        .await?
+        .warnings;
     Ok(Vec::from_iter(
         warnings.iter().map(|text| format!("transform: {text}")),
     ))
@@ -60,14 +61,14 @@ pub(super) async fn try_on_message(
     ));
     // A program that an earlier release stored is tried as its integration runs it.
     let integrations = state.integrations().of_space(&space).iter();
-    let program = integrations
-        .map(|one| StoredProgram::of(&one.settings.target))
-        .find(|stored| stored.text() == asked.transform)
-        .unwrap_or_else(|| StoredProgram::new(&asked.transform));
+    let target = integrations
+        .map(|one| &one.settings.target)
+        .find(|stored| StoredProgram::of(stored).text() == asked.transform)
+        .map_or_else(|| without_target(&asked.transform), EncodedTarget::clone);
     let Trial {
         transformed,
         mut warnings,
-    } = run(context, Some(folder), program, Some((id, message))).await?;
+    } = run(context, Some(folder), &target, Some((id, message))).await?;
     let transformed = transformed.and_then(|results| {
         let check = |result| check_result(asked, space, state.catalog(), result);
         results.iter().try_for_each(check)?;
@@ -103,26 +104,31 @@ pub(in crate::services) async fn results(
     (integration, folder): (&Integration, &FolderId),
     message: Message,
 ) -> Vec<Message> {
-    let program = StoredProgram::of(&integration.settings.target);
-    if program.text().is_empty() {
+    let target = &integration.settings.target;
+    if StoredProgram::of(target).text().is_empty() {
         return vec![message];
     }
     let sample = Some((message.decode(integration).0, message));
-    let trial = run(context, Some(folder.clone()), program, sample).await;
+    let trial = run(context, Some(folder.clone()), target, sample).await;
     trial
         .ok()
         .and_then(|trial| trial.transformed.ok())
         .unwrap_or_default()
 }
 
+fn without_target(program: &str) -> EncodedTarget {
+    with_program(&EncodedTarget::default(), program)
+}
+
 async fn run(
     context: &ApiContext,
     folder: Option<FolderId>,
-    program: StoredProgram,
+    target: &EncodedTarget,
     sample: Option<(MessageId, Message)>,
 ) -> Result<Trial, Status> {
+    let program = StoredProgram::of(target);
     let transformer = Transformer::new(&context.options().targets.workers(), folder, program);
-    Box::pin(transformer.trial(sample))
+    Box::pin(transformer.trial(target, sample))
         .await
         .map_err(|error| match error {
             TrialError::Invalid(_) => Status::invalid_argument(format!("transform: {error}")),
