@@ -142,7 +142,7 @@ def test_restores_to_random_times_agree_with_the_ledger(store, bucket, key, tmp_
             ledger.wait_progress()
             by_old_node = archive.run("create", *connection(cluster)).made_at()
             created, (name,) = now(), store.objects(bucket)
-            assert name.endswith(".standalone.backup")
+            assert not name.endswith(".standalone.backup")
 
             cluster.program, cluster.environment = binary(), environment | {"MAINSTAY_CLUSTER_FINALIZE": "manual"}
             cluster.restart(0, signal.SIGTERM)
@@ -158,16 +158,16 @@ def test_restores_to_random_times_agree_with_the_ledger(store, bucket, key, tmp_
         cluster.kill()
 
         ranges, drill = archive.ranges(), Drill(cluster)
-        assert (ranges[0].start, ranges[0].end) == (by_old_node, by_old_node)
+        # A range starts when the node had finished reading the state of its base.
+        assert by_old_node <= ranges[0].start <= created
         # The second base is that of the new feature level.
         assert archive.verify().good()["replay_checked"]
-        for at in [by_old_node, ranges[1].start, *history.times, *random_times(ranges, TIMES)]:
+        for at in [*(one.start for one in ranges), *history.times, *random_times(ranges, TIMES)]:
             outcome = archive.restore(tmp_path / "restored", at)
             assert not outcome.warnings()
             with drill.node(tmp_path / "restored") as node:
                 found = read_stream(node.api, broker.id)
-            # The old node reports no time after its read.
-            ledger.check(payloads(found), outcome.made_at(), max(at, created))
+            ledger.check(payloads(found), outcome.made_at(), at)
             assert found == original[: len(found)], f"offsets and times at {at}"
             assert at - outcome.made_at() <= 2 * MAX_MARK_DISTANCE
             shutil.rmtree(tmp_path / "restored")
