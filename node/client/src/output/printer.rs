@@ -45,7 +45,7 @@ impl Printer {
         matches!(self.format, Format::Json | Format::JsonRest) || self.jq.is_some()
     }
 
-    /// As [`Printer::new`], into memory: [`Printer::captured`] has it then.
+    /// As [`Printer::new`], into memory: tests read it with `captured`.
     pub fn capturing(format: Format, jq: Option<String>) -> Self {
         Self {
             captured: Some(Arc::default()),

@@ -1,6 +1,6 @@
 //! Who a client is: passwords, certificates and tokens against the catalog, off the hot path.
 //!
-//! `listener` asks [`Authenticator::check`] with the newest catalog; who creates a password, [`Authenticator::hash`].
+//! `listener` asks [`Authenticator::check_connection`] with the newest catalog.
 //! Hashing runs on threads of its own, shared fairly by tenants; what was verified once is remembered by a keyed tag, never
 //! as a password, and by a shorter hash on disk, for the next start (`remembered`); who guesses gets so many tries a
 //! minute (`guesses`).

@@ -56,11 +56,6 @@ impl Publisher {
         }
     }
 
-    /// Publishes with the rights of a principal. `confirmed` (QoS 1): returns when a PUBACK would be sent. Calls wait
-    /// while too much is under way.
-    ///
-    /// # Errors
-    /// If it may not be published, this node does not serve, or no answer comes in time.
     #[cfg(test)]
     pub(crate) async fn publish(
         &self,
@@ -80,10 +75,11 @@ impl Publisher {
         self.submit_with_timeout(submission).await
     }
 
-    /// As [`Self::publish`], for a message that may have flags and properties.
+    /// Publishes with the permissions of a principal. A confirmed (QoS 1) submission returns when a PUBACK would be sent. Calls
+    /// wait while too many are in progress.
     ///
     /// # Errors
-    /// As [`Self::publish`].
+    /// If it may not be published, this node does not serve, or no response comes in time.
     pub async fn submit_with_timeout(&self, submission: Submission) -> Result<(), PublishError> {
         match timeout(PUBLISH_TIMEOUT, self.submit(submission)).await {
             Ok(result) => Ok(result?),
@@ -91,7 +87,7 @@ impl Publisher {
         }
     }
 
-    /// As [`Self::publish`], but without a time limit: repeating a message that is in progress would duplicate it.
+    /// As [`Self::submit_with_timeout`], but without a time limit: repeating a message that is in progress would duplicate it.
     ///
     /// # Errors
     /// If it may not be published, or this node does not serve.

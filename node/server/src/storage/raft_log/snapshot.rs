@@ -234,16 +234,14 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Makes the snapshot durable and visible; one of the same index is replaced.
-    ///
-    /// # Errors
-    /// `Error::Io`; then there is no new snapshot.
     #[cfg(test)]
     pub(crate) fn finish(self) -> Result<Snapshot, Error> {
         self.finish_with(|| {})
     }
 
-    /// As [`Self::finish`]. Calls `named` as soon as a start might load the snapshot, which can be so despite an error.
+    /// Makes the snapshot durable and visible; one of the same index is replaced.
+    ///
+    /// Calls `named` as soon as a start might load the snapshot, which can be so despite an error.
     ///
     /// # Errors
     /// `Error::Io`.
