@@ -53,7 +53,8 @@ REFUSED = {
     "uneven-spaces": (f"{ID}, hunter2\n{ID[:-1]}2,hunter2\n", ":2:22: the first password follows a space"),
     "joined": ("name,password\nann,hunter2\nusername,pwd\nbob,hunter2\n", ":3:1: the line may be another header"),
     **{name: (f"name,password\nann,hunter2\n{line}\n", ":3:1: the line may be another header or a footer") for name, line in
-       {"other-header": "username,secret", "total": "Total,2", "count": "Count,1", "footer": "Exported by Ann,2027-01-09"}.items()},
+       {"other-header": "username,secret", "total": "Total,2", "count": "Count,1",
+        "footer": "Exported by Ann,2027-01-09"}.items()},
     "long-header": ("devicenamefromportal,secret\n", HEADER),
     "unknown-column": ("логин;пароль;заблокирован\nann;hunter2;да\n", 'the column "заблокирован" may restrict a login'),
     "display-name": ("user_id,name,password\nann,Ann Lee,hunter2\n", 'the column "user_id" may be the login'),

@@ -1,9 +1,10 @@
 //! What the services share: [`api_context::ApiContext`], the way to change a resource, and the texts and messages that
 //! all of them use. It imports no service.
 
+pub mod audit;
+
 pub(crate) mod access_conflict;
 pub mod api_context;
-pub mod audit;
 pub(crate) mod authenticated_request;
 pub(crate) mod change_method;
 pub(crate) mod changed_fields;

@@ -29,6 +29,8 @@ pub use rule::{parse_rule, registry_warning};
 pub(crate) use space::{DEFAULT_BROKER, find_broker, find_or_create_broker};
 pub use user::UserCommand;
 
+pub(crate) use user_flags::DEFAULT_ROLE;
+
 use crate::{
     api::{Flags, Settings},
     iot::Session,

@@ -6,7 +6,7 @@ use super::{Error, parse_rule};
 use crate::iot::{Session, Space, SpaceFlags};
 
 /// The role of a new user that is given neither roles nor rules.
-pub(super) const DEFAULT_ROLE: &str = "readwrite";
+pub(crate) const DEFAULT_ROLE: &str = "readwrite";
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct WhichUser {

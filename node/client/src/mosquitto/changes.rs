@@ -1,6 +1,5 @@
 //! Compares a plan with the cluster, and finds what must be written. It only reads.
 
-use mainstay_core::state::catalog::UserRole;
 use mainstay_proto::mainstay::v1::{
     IssuerSpec, Rule, User, UserLimits, UserSpec, issuer_spec::Trust, rule::Effect,
 };
@@ -14,6 +13,7 @@ use super::{
     routes::{Routes, route_of},
     summary::Summary,
 };
+use crate::access::DEFAULT_ROLE;
 use crate::{
     access::DEFAULT_CREATE_LIMIT,
     fleet::{Comparison, OnConflict, user_spec},
@@ -218,7 +218,7 @@ fn accepts_anonymous(listener: &str, plan: &Plan, existing: &Existing) -> bool {
 
 /// Whether the user's permissions are neither the default of `user add` nor those that the import's issuer gives.
 fn has_own_permissions(user: &User) -> bool {
-    !user.rules.is_empty() || user.roles != [UserRole::READ_WRITE] && user.roles != [NAME]
+    !user.rules.is_empty() || user.roles != [DEFAULT_ROLE] && user.roles != [NAME]
 }
 
 /// The cluster does not record whether a deny rule came from a file or from an operator, so an import removes none.

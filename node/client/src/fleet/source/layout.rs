@@ -4,7 +4,7 @@
 //! need no header: Mosquitto's password file, and two columns with resource IDs.
 
 use super::{
-    login,
+    login::{self, FOREIGN_HASHES},
     owner::Owner,
     table::{self, Row, Table, is_blank},
 };
@@ -41,9 +41,6 @@ const LABELS: [&str; 9] = [
     "итого",
     "всего",
 ];
-
-pub(super) const FOREIGN_HASHES: &str = "only Mosquitto's hashes and Argon2id can be imported; to take over passwords from \
-                                         the old broker at each first login, use `mainstay issuer set --mqtt`";
 
 /// What the password column contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

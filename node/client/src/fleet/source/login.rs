@@ -5,6 +5,9 @@
 use mainstay_core::ids::{BadResourceId, ResourceId};
 use mainstay_files::code_page;
 
+pub(super) const FOREIGN_HASHES: &str = "only Mosquitto's hashes and Argon2id can be imported; to take over passwords from \
+                                         the old broker at each first login, use `mainstay issuer set --mqtt`";
+
 const MIN_LENGTH: usize = 14;
 const MIN_CLASSES: usize = 3;
 /// An MD5 digest in base64.

@@ -3,7 +3,10 @@
 use mainstay_core::{ids::ResourceId, limits::LOGIN_NAME_BYTES};
 use mainstay_files::password_hash::{self, PasswordHash};
 
-use super::{layout::FOREIGN_HASHES, login, table::Row};
+use super::{
+    login::{self, FOREIGN_HASHES},
+    table::Row,
+};
 
 pub(in crate::fleet) trait Owner: Clone + Ord {
     /// In messages: `ID`, and `an ID`.

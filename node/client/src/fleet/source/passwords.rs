@@ -20,7 +20,7 @@ use mainstay_files::{
 
 use super::{
     MAX_PROBLEMS, Position, Problem,
-    layout::{self, Content, FOREIGN_HASHES, Layout},
+    layout::{self, Content, Layout},
     login,
     owner::Owner,
     table::{self, BadRow, Cell, Row, Table, is_blank},
@@ -447,7 +447,7 @@ impl RowReader<'_> {
             return Err(format!(
                 "the password looks like a hash; if it is none, name its column plain_password. Otherwise, {}",
                 if O::IS_USER {
-                    FOREIGN_HASHES
+                    login::FOREIGN_HASHES
                 } else {
                     "remove the line"
                 }
