@@ -350,7 +350,7 @@ impl ApiContext {
     }
 
     /// Removes what a deleted resource has, and then the resource. The leader proposes the same at once, so it is also done
-    /// if this node or the caller's token ends meanwhile.
+    /// if this node stops or the caller's token becomes invalid meanwhile.
     pub(crate) async fn purge(&self, id: ResourceId) -> Result<(), Status> {
         let deleting = |state: &Replica| {
             let resource = state.catalog().get(&id);

@@ -86,7 +86,7 @@ pub fn mint(
 /// be found after the person's address, and with it their name, has changed.
 ///
 /// # Errors
-/// As [`secret`].
+/// The operating system provides no randomness.
 pub(crate) fn session_id(subject: &str) -> io::Result<ResourceId> {
     let mut bytes = [0; 17];
     random::fill(&mut bytes)?;

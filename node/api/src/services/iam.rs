@@ -285,7 +285,7 @@ impl IamTokens {
         ))
     }
 
-    /// The new token ends with its `parent`, and with the `requester` if a token asked for it.
+    /// The new token expires and is revoked with its `parent`, and with the `requester` if a token asked for it.
     async fn issue(
         &self,
         state: &Replica,

@@ -41,8 +41,9 @@ const AT_ONCE: usize = 1_024;
 /// The longest that a call over the network may take, whatever its client allows. The slowest wait is that of a revocation for a node
 /// to be declared down, a few seconds; an import of 2,000 items takes less than this on a slow disk.
 const LONGEST: Duration = Duration::from_secs(120);
-/// Methods whose names begin so end when their caller hangs up, its deadline passes or its token ends: they change no resource,
-/// and some wait or generate load for long. All others run to their end, or a caller could make a change without its audit line.
+/// Methods with these prefixes are canceled when the caller disconnects, its deadline passes or its token becomes invalid. They
+/// change no resource, and some wait or generate load for long. All others run to completion, or a caller could make a change
+/// without its audit line.
 const CANCELLABLE: [&str; 5] = ["Get", "List", "Measure", "Publish", "Tail"];
 /// Length prefix and flag of a message of gRPC.
 pub(super) const PREFIX: usize = 5;
@@ -219,7 +220,7 @@ impl Dispatcher {
         result
     }
 
-    /// As [`Self::call`], for a method that answers with a stream. It takes as long as its client reads and its token is valid.
+    /// Calls a method that responds with a stream. The stream lasts while the client reads and its token is valid.
     pub(super) async fn stream(&self, call: Call) -> Result<Response<Body>, Status> {
         let method = call.method.clone();
         let began = Instant::now();

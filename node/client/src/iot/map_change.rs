@@ -8,7 +8,7 @@ use mainstay_core::limits::labels::SETTING_PREFIX;
 pub(super) enum MapChange {
     /// These and no others.
     Replace(BTreeMap<String, String>),
-    /// These labels, and the present ones that are settings.
+    /// Replaces the labels, but keeps the present ones that are settings.
     ReplaceLabels(BTreeMap<String, String>),
     /// Those of the same name are replaced.
     Add(BTreeMap<String, String>),

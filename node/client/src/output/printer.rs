@@ -45,7 +45,7 @@ impl Printer {
         matches!(self.format, Format::Json | Format::JsonRest) || self.jq.is_some()
     }
 
-    /// As [`Printer::new`], into memory: tests read it with `captured`.
+    /// Creates a printer that writes to memory, where tests read the output.
     pub fn capturing(format: Format, jq: Option<String>) -> Self {
         Self {
             captured: Some(Arc::default()),

@@ -270,7 +270,7 @@ fn allows_slash(issuer: &Issuer) -> bool {
 }
 
 /// Prepares stored settings for a request that leads to `after`. For another server, references become masks too, so that the
-/// request has to repeat them like any other secret. Whoever chooses another URL decides anew whether it is restricted.
+/// request has to repeat them like any other secret. Whoever chooses another URL decides again whether it is restricted.
 pub(super) fn for_server(
     mut stored: ServiceSettings,
     mut after: ServiceSettings,

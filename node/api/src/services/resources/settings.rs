@@ -16,7 +16,7 @@ use crate::{
     services::resources::aliases,
 };
 
-/// As many as a request may have, so that a response can be sent back.
+/// The limit on labels equals that of a request, so that a client can send a response back.
 const MAX_LABELS: usize = 64;
 
 /// What a client asks of a new resource.

@@ -47,7 +47,7 @@ const LABELS: [&str; 9] = [
 pub(super) enum Content {
     /// Passwords or supported hashes. A value that resembles another hash is ambiguous.
     Passwords,
-    /// As `Passwords`, but the header says that such a value is a password.
+    /// Passwords or supported hashes. The header says that a value which resembles another hash is a password.
     PlainPasswords,
     Hashes,
 }

@@ -89,7 +89,7 @@ impl ReadPause {
 pub(super) enum Flag {
     /// It is in [`super::Outbox::dirty`].
     Dirty = 1,
-    /// Its client may not read all that it subscribes to; see [`super::client_access`].
+    /// Deliveries are checked, because the client may not read all that it subscribes to; see [`super::client_access`].
     ChecksReads = 2,
     /// Another connection has taken its session; see [`super::handover`].
     TakenOver = 4,

@@ -107,8 +107,9 @@ pub enum Edit {
     ReportFile(Box<FileReport>),
     /// From feature level 9 on.
     Stream(Box<StreamEdit>),
-    /// As [`Self::Access`], but stale unless its object still has this digest. From feature level 11 on, as the next one.
+    /// An access edit that is refused unless its object still has this digest. It needs feature level 11.
     AccessIfUnchanged(Box<AccessEdit>, u64),
+    /// An integration edit that is refused unless its object still has this digest. It needs feature level 11.
     IntegrationIfUnchanged(Box<IntegrationEdit>, u64),
 }
 

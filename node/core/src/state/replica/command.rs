@@ -253,7 +253,7 @@ pub enum Command {
     /// A command of an API call, which is refused unless the caller's token is still valid. From feature level 11 on.
     WithToken {
         token: ResourceId,
-        /// The proposer's time of day, by which tokens expire.
+        /// The proposer's wall clock, by which tokens expire.
         at: WallTime,
         #[serde(deserialize_with = "inner_command")]
         command: Box<Self>,

@@ -18,7 +18,7 @@ type Roles = BTreeSet<Arc<str>>;
 enum Phase {
     Roles,
     Holders,
-    /// Those whose new rules must wait for the step of a user or issuer.
+    /// Roles whose new rules must wait for the step of a user or issuer.
     LateRoles,
     LateHolders,
 }
