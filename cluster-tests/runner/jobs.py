@@ -33,8 +33,12 @@ DEFAULT_LEASE_JOBS = {
 }
 # Those that need the binary of a release.
 UPGRADE_TESTS = ["consistency", "upgrade"]
-# Left to the long form. The short one has a killed node of every format, and a cluster of all but format 4.
-LONG_RELEASED_DATA = ["one-node", *(f"format-{number}-one-node" for number in range(2, 6)), "format-4-six-nodes"]
+# Left to the long form, because a case with six nodes costs several minutes of CPU time. The short form has a killed node
+# of every format, the clusters of three nodes, and the six nodes of the last release without their backup.
+LONG_RELEASED_DATA = [
+    "one-node", *(f"format-{number}-one-node" for number in range(2, 6)), "format-4-six-nodes", "format-5-six-nodes",
+]
+LONG_RELEASED_BACKUPS = ["format-6-six-nodes.backup"]
 # The files of cluster-tests/integrations that are not LIGHT.
 INTEGRATION_LOADS = {
     "data_group_changes": BUSY, "data_groups": BUSY, "data_group_nodes": BUSY, "data_group_recovery": BUSY,
@@ -266,7 +270,7 @@ def suites(is_long: bool) -> list[Job]:
               "released-binary", *mqload),
         suite("backup", "backup", f"{PYTEST} -s cluster-tests/backup", EXCLUSIVE if is_long else BUSY, "seaweedfs",
               "released-binary"),
-        *released_data(),
+        *released_data(is_long),
         Job("released-scripts", "released", f"{PYTEST} cluster-tests/released", LIGHT, ("python",)),
         suite("released-interface", "released", interface, LIGHT),
         suite("reconnect", "process", f"{USE_MQLOAD} {reconnect}", EXCLUSIVE, *mqload),
@@ -292,12 +296,13 @@ def integration_tests(is_long: bool) -> list[Job]:
     return jobs
 
 
-def released_data() -> list[Job]:
+def released_data(is_long: bool) -> list[Job]:
     """A job for each manifest. An archive and the backups of the same name share its ports, so they run in sequence."""
     jobs = []
     for manifest in sorted(Path("cluster-tests/released/data").glob("*.json.gz")):
         name = manifest.name.removesuffix(".json.gz")
-        cases = [name, *sorted(backup.name for backup in manifest.parent.glob(f"{name}.b*"))]
+        backups = sorted(backup.name for backup in manifest.parent.glob(f"{name}.b*"))
+        cases = [name, *(backup for backup in backups if is_long or backup not in LONG_RELEASED_BACKUPS)]
         command = f'cluster-tests/released/check_data.py --bin "$MAINSTAY_BIN" {" ".join(f"--case {case}" for case in cases)}'
         load, tier = BUSY if "six-nodes" in name else LIGHT, Tier.LONG if name in LONG_RELEASED_DATA else Tier.ALL
         jobs.append(Job(f"released-{name}", "released", command, load, ("build", "python"), after=("packages",), tier=tier))
