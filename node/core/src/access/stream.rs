@@ -74,6 +74,30 @@ impl<'a> StreamFilter<'a> {
         }
     }
 
+    /// As [`Self::canonical`], for a stream with these filters. In a broker too, `#` stands for the whole stream, so the stream's
+    /// filters that begin with `$` are added.
+    pub(crate) fn canonical_in(
+        self,
+        stream_filters: &[TopicFilter],
+        principal: &Principal,
+        catalog: &Catalog,
+    ) -> Result<Vec<TopicFilter>, UnreadableFilter> {
+        let mut filters = self.canonical(principal, catalog)?;
+        if self.is_whole_in_broker(principal) {
+            let unmatched = stream_filters
+                .iter()
+                .filter(|one| one.as_str().starts_with('$'));
+            let granted =
+                unmatched.filter_map(|one| subscribe_to_history(principal, one, catalog).ok());
+            filters.extend(granted.flat_map(|granted| granted.canonical));
+        }
+        Ok(filters)
+    }
+
+    pub(crate) fn is_whole_in_broker(self, principal: &Principal) -> bool {
+        self.filter == "#" && matches!(principal.space, SpaceId::Broker(_))
+    }
+
     /// Whether the rules of a user let it read some of these canonical filters.
     pub(crate) fn is_allowed(self, filters: &[TopicFilter], qos: QoS, rules: &Permissions) -> bool {
         let open = filters

@@ -22,8 +22,9 @@ pub(super) struct Cursor {
     pub(super) next: u64,
     /// `false` until a start at the oldest record has found one.
     is_exact: bool,
-    /// Records are skipped until one has this time or a later one.
-    from: Option<WallTime>,
+    /// A start time, and the stream's next offset at the start. Older records below that offset are skipped wherever they are,
+    /// since times can be out of order. Later records are live messages.
+    from: Option<(WallTime, u64)>,
     /// Whole records from `next` on.
     data: Bytes,
     holds_block: bool,
@@ -56,7 +57,7 @@ impl Cursor {
             StreamPosition::Latest => (end, None),
             StreamPosition::Offset(offset) if offset > end => return None,
             StreamPosition::Offset(offset) => (partition.next_pending(offset), None),
-            StreamPosition::Time(time) => (partition.first_since(time), Some(time)),
+            StreamPosition::Time(time) => (partition.first_since(time), Some((time, end))),
         };
         Some(Self {
             next,
@@ -93,14 +94,14 @@ impl Cursor {
 
     /// The time before which records are skipped.
     pub(super) fn skips_before(&self) -> Option<WallTime> {
-        self.from
+        let (time, end) = self.from?;
+        (self.next < end).then_some(time)
     }
 
-    /// Passes the next record, which has this length and time.
+    /// Passes the next record, which has this length.
     #[inline]
-    pub(super) fn advance(&mut self, length: usize, at: WallTime) {
+    pub(super) fn advance(&mut self, length: usize) {
         self.next += 1;
-        self.from.take_if(|from| *from <= at);
         match length < self.data.len() {
             true => self.data.advance(length),
             false => self.data = Bytes::new(),
@@ -178,7 +179,7 @@ impl Cursor {
         }
         self.next = found;
         match partition.segment(found) {
-            None => (self.is_at_end, self.is_exact, self.from) = (true, true, None),
+            None => (self.is_at_end, self.is_exact) = (true, true),
             Some(Segment::Block(first, block)) => {
                 (self.data, self.holds_block) =
                     (SpoolRecord::skip(&block.data, found - first), true);

@@ -51,6 +51,8 @@ pub(super) struct ShardStreams {
     watched: BTreeMap<SpoolId, WatchedStream>,
     /// The readers that may have something to send, in the order of their turns.
     due: VecDeque<ReaderId>,
+    /// The connections that may have room for more messages since the last round.
+    woken: BTreeSet<u32>,
     /// Counts the turns.
     turn: u64,
     files: FileReads,
@@ -79,7 +81,7 @@ impl ShardStreams {
 
     #[inline]
     pub(super) fn next_deadline(&self) -> Option<Moment> {
-        match self.due.is_empty() && !self.files.has_work() {
+        match self.due.is_empty() && self.woken.is_empty() && !self.files.has_work() {
             true if self.readers.is_empty() => None,
             true => self.retry_at.into_iter().chain(self.report_at).min(),
             false => Some(Moment(0)),
@@ -91,15 +93,9 @@ impl ShardStreams {
         self.files = FileReads::default();
     }
 
-    /// The connection may have room for more messages. The first of its readers may take all, so that is the one that has waited
-    /// the longest.
+    /// The connection may have room for more messages. Each acknowledgement calls this, so the readers are visited later.
     pub(super) fn wake_connection(&mut self, slot: u32) {
-        let own = self.readers.range_mut((slot, 0)..=(slot, u64::MAX));
-        let mut waiting = Vec::from_iter(own.filter(|(_, reader)| !reader.is_due));
-        waiting.sort_by_key(|(_, reader)| reader.last_sent);
-        for (id, reader) in waiting {
-            reader.wake(*id, &mut self.due);
-        }
+        self.woken.insert(slot);
     }
 
     /// The client of a connection with readers has acknowledged a message, which may be of another subscription.

@@ -29,7 +29,7 @@ use crate::{
     time::Moment,
 };
 
-/// A record costs one unit of a turn, and one more for so many bytes.
+/// A record costs one more unit of a turn for so many bytes.
 const BYTES_PER_UNIT: usize = 512;
 /// Readers write while the write buffer has less. It stays in memory while the client is stalled, and live messages wait behind it.
 pub(super) const OUTPUT_BYTES: usize = 12 * 1024;
@@ -127,14 +127,18 @@ impl Reader {
         cursor.is_at_end = false;
         self.rules
             .forget_passed_edits(now, cursor.next, partition.next_offset());
-        let (mut properties, room) = (Vec::new(), output.window.room(now) as u64);
+        let (mut properties, record_cost) = (Vec::new(), self.rules.record_cost());
+        let send_window = output.outbound.unacked().window();
         while *budget > 0 {
-            if output.outbound.writer.len() >= OUTPUT_BYTES
-                || !output.outbound.prepare_shared(self.qos, None)
-            {
+            if output.outbound.writer.len() >= OUTPUT_BYTES {
                 return TurnEnd::Waits;
             }
-            if self.qos != QoS::AtMostOnce && output.published >= room {
+            if !output.outbound.prepare_shared(self.qos, None) {
+                output.window.handle_full(now);
+                return TurnEnd::Waits;
+            }
+            if self.qos != QoS::AtMostOnce && !output.window.has_room(now, send_window) {
+                output.window.handle_full(now);
                 return TurnEnd::WindowIsFull;
             }
             if let Err(why) = cursor.find_record(now, stream, partition) {
@@ -145,7 +149,7 @@ impl Reader {
             }
             let (offset, from, (data, bytes)) =
                 (cursor.next, cursor.skips_before(), cursor.record());
-            *budget = budget.saturating_sub(1 + bytes.len() / BYTES_PER_UNIT);
+            *budget = budget.saturating_sub(record_cost + bytes.len() / BYTES_PER_UNIT);
             let Some(record) = IntegrationRecord::decode_from_stream(bytes) else {
                 return TurnEnd::Gap;
             };
@@ -159,7 +163,7 @@ impl Reader {
                     // A stored position moves only by acknowledgements.
                     let keeps_qos_0 = record.qos == QoS::AtMostOnce
                         && self.report.is_none()
-                        && output.window.takes_qos_0(now);
+                        && output.window.takes_qos_0();
                     let qos = if keeps_qos_0 { record.qos } else { self.qos };
                     match output.write(
                         &record,
@@ -176,8 +180,8 @@ impl Reader {
                     output.at_qos_1 += u64::from(qos != QoS::AtMostOnce);
                 }
             }
-            let (length, at) = (bytes.len(), record.at);
-            cursor.advance(length, at);
+            let length = bytes.len();
+            cursor.advance(length);
         }
         TurnEnd::BudgetSpent
     }

@@ -20,14 +20,23 @@ use crate::{
 
 pub(super) const UNDO_TIME: Duration = Duration::from_secs(30);
 const MAX_EDITS: usize = 8;
+/// Comparing a topic with so many rules costs about as much as sending a small record.
+const RULES_PER_UNIT: usize = 16;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FilterScope {
+    Fixed,
+    /// The filter begins with an alias, and so can change.
+    Alias,
+    /// Only the user's rules decide, since the stream may have topics of filters that it had earlier or gets later.
+    WholeStream,
+}
 
 #[derive(Debug)]
 pub(super) struct ReaderRules {
     present: Rules,
     /// Of those, for a stored position.
     pub(super) hash: u64,
-    /// Whether its filter begins with an alias, and so can change.
-    is_aliased: bool,
     /// Those whose messages the reader has not passed yet.
     edits: Vec<RuleEdit>,
 }
@@ -36,6 +45,7 @@ pub(super) struct ReaderRules {
 struct Rules {
     /// Canonical, and narrowed to the rights of its device or registry.
     filters: Vec<TopicFilter>,
+    scope: FilterScope,
     /// `None` unless it is a user.
     permissions: Option<Permissions>,
     restricts_history: bool,
@@ -60,9 +70,14 @@ pub(super) enum Verdict {
 }
 
 impl Rules {
-    fn new(filters: Vec<TopicFilter>, permissions: Option<&Permissions>) -> Self {
+    fn new(
+        filters: Vec<TopicFilter>,
+        permissions: Option<&Permissions>,
+        scope: FilterScope,
+    ) -> Self {
         Self {
             filters,
+            scope,
             permissions: permissions.cloned(),
             restricts_history: permissions.is_some_and(Permissions::restricts_history),
         }
@@ -70,7 +85,7 @@ impl Rules {
 
     #[inline]
     fn matches(&self, topic: &str) -> bool {
-        self.filters.iter().any(|one| one.matches(topic))
+        self.scope == FilterScope::WholeStream || self.filters.iter().any(|one| one.matches(topic))
     }
 
     #[inline]
@@ -98,24 +113,37 @@ impl ReaderRules {
     pub(super) fn new(
         filters: Vec<TopicFilter>,
         permissions: Option<&Permissions>,
-        is_aliased: bool,
+        scope: FilterScope,
     ) -> Self {
-        let present = Rules::new(filters, permissions);
+        let present = Rules::new(filters, permissions, scope);
         Self {
             hash: present.hash(),
             present,
-            is_aliased,
             edits: Vec::new(),
         }
     }
 
+    /// The units of a turn that [`Self::judge`] may cost.
+    pub(super) fn record_cost(&self) -> usize {
+        let earlier = self.edits.iter().filter_map(|edit| edit.before.as_ref());
+        let permissions = earlier
+            .chain([&self.present])
+            .filter_map(|rules| rules.permissions.as_ref());
+        1 + permissions.map(Permissions::rule_count).sum::<usize>() / RULES_PER_UNIT
+    }
+
+    fn is_aliased(&self) -> bool {
+        self.present.scope == FilterScope::Alias
+    }
+
     fn may_differ(&self, permissions: Option<&Permissions>) -> bool {
         let both = self.present.permissions.as_ref().zip(permissions);
-        self.is_aliased || both.is_some_and(|(old, new)| !old.is_same(new))
+        self.is_aliased() || both.is_some_and(|(old, new)| !old.is_same(new))
     }
 
     fn set(&mut self, now: Moment, filters: Vec<TopicFilter>, permissions: Option<&Permissions>) {
-        let before = std::mem::replace(&mut self.present, Rules::new(filters, permissions));
+        let rules = Rules::new(filters, permissions, self.present.scope);
+        let before = std::mem::replace(&mut self.present, rules);
         let hash = self.present.hash();
         if std::mem::replace(&mut self.hash, hash) != hash {
             self.add_edit(Some(before), now + UNDO_TIME);
@@ -147,7 +175,7 @@ impl ReaderRules {
         }
         let allowed = |edit: &&RuleEdit| match &edit.before {
             Some(rules) => rules.allow(stream, topic),
-            None => self.is_aliased || self.present.matches(topic),
+            None => self.is_aliased() || self.present.matches(topic),
         };
         match self
             .edits
@@ -177,7 +205,7 @@ impl ReaderRules {
 impl Shard {
     /// Applies a new catalog to the readers: their rules, and the aliases in their filters.
     pub(in crate::shard) fn recheck_readers(&mut self, now: Moment) {
-        let Some(catalog) = self.cluster.catalog() else {
+        let Some(table) = &self.cluster.table else {
             return;
         };
         let mut notices = Vec::new();
@@ -193,7 +221,11 @@ impl Shard {
             if !reader.rules.may_differ(permissions) {
                 continue;
             }
-            let filters = asked.canonical(principal, catalog).unwrap_or_default();
+            let stream = table.streams.named(&principal.space, asked.name);
+            let stream_filters = stream.map_or(&[][..], |stream| &stream.settings.filters);
+            let filters = asked
+                .canonical_in(stream_filters, principal, &table.catalog)
+                .unwrap_or_default();
             let is_suspended = filters.is_empty()
                 || permissions.is_some_and(|rules| !asked.is_allowed(&filters, reader.qos, rules));
             reader.rules.set(now, filters, permissions);

@@ -1,11 +1,12 @@
 //! Stream readers on one shard.
 
 use crate::{
+    access::StreamFilter,
     cluster::{
         routing_table::Routes,
         shard_messages::{ControlRequest, ShardEvent},
     },
-    ids::{ConnId, Principal},
+    ids::{Actor, ConnId, Principal},
     limits::Limits,
     protocol::{
         codec::{QoS, SubackCode},
@@ -38,6 +39,8 @@ struct StreamRig {
     clients: usize,
     /// Of new subscriptions.
     qos: QoS,
+    /// Of new records.
+    time: WallTime,
 }
 
 impl StreamRig {
@@ -70,6 +73,7 @@ impl StreamRig {
             spools,
             clients: 0,
             qos: QoS::AtMostOnce,
+            time: WallTime(0),
         }
     }
 
@@ -82,6 +86,7 @@ impl StreamRig {
             let (topic, payload) = (format!("$devices/{device}/commands"), offset.to_string());
             let record = IntegrationRecord {
                 topic: &topic,
+                at: self.time,
                 qos: QoS::AtLeastOnce,
                 body: payload.as_bytes().into(),
                 ..IntegrationRecord::default()
@@ -265,4 +270,44 @@ fn the_disconnect_waits_for_acknowledgements_but_not_for_long() {
     assert_eq!(rig.rig.is_closed(stalled), None);
     rig.rig.pass(std::time::Duration::from_secs(5));
     assert_eq!(rig.rig.is_closed(stalled), Some(CloseReason::StreamGap));
+}
+
+#[test]
+fn a_start_time_skips_older_history_behind_a_message_from_a_clock_that_was_ahead_but_no_live_message()
+ {
+    let mut rig = StreamRig::new();
+    let append_at = |rig: &mut StreamRig, hour: i64, count| {
+        rig.time = WallTime((1_767_225_600 + hour * 3_600) * 1_000_000_000);
+        rig.append(count);
+    };
+    for (hour, count) in [(24, 2), (-1, 40), (1, 2)] {
+        append_at(&mut rig, hour, count);
+    }
+    let (conn, _) = rig.subscribe(device(), "$stream/history@1767225600");
+    append_at(&mut rig, -1, 2);
+    assert_eq!(rig.offsets(conn), [1, 43, 45]);
+}
+
+#[test]
+fn a_whole_stream_of_a_broker_includes_the_dollar_topics_that_the_login_may_read() {
+    let of_stream = ["a/#", "$aws/#", "$SYS/broker/connection/#"].map(filter);
+    let canonical = |asked, principal| {
+        let asked = StreamFilter::parse(asked).unwrap();
+        asked
+            .canonical_in(&of_stream, &principal, &catalog())
+            .unwrap()
+    };
+    let user = Principal {
+        actor: Actor::User(id("user")),
+        ..broker()
+    };
+    assert_eq!(
+        canonical("$stream/history", user),
+        ["#", "$aws/#", "$SYS/broker/connection/#"].map(filter)
+    );
+    assert_eq!(
+        canonical("$stream/history", broker()),
+        ["#", "$SYS/broker/connection/#"].map(filter)
+    );
+    assert_eq!(canonical("$stream/history/+/b", user), [filter("+/b")]);
 }

@@ -19,7 +19,7 @@ use crate::{
             NodeReaders, ReaderId,
             cursor::Cursor,
             reader::{Reader, Start},
-            reader_rules::{ReaderRules, Verdict},
+            reader_rules::{FilterScope, ReaderRules, Verdict},
         },
     },
     state::streams::PositionKey,
@@ -123,12 +123,13 @@ impl Shard {
             .ok_or(StreamRefusal::Unknown)?;
         let parts = StreamFilter::parse(asked.as_str()).ok_or(StreamRefusal::Shared)?;
         let (principal, permissions) = (connection.key.principal, self.access.permissions(slot));
-        let filters = parts.canonical(&principal, &table.catalog)?;
+        let stream = table.streams.named(&principal.space, parts.name);
+        let stream_filters = stream.map_or(&[][..], |stream| &stream.settings.filters);
+        let filters = parts.canonical_in(stream_filters, &principal, &table.catalog)?;
         let is_suspended = permissions.is_some_and(|rules| !parts.is_allowed(&filters, qos, rules));
         if is_suspended && !table.catalog.ignores_denied(&principal) {
             return Err(StreamRefusal::NoRight);
         }
-        let stream = table.streams.named(&principal.space, parts.name);
         let spool = stream.ok_or(StreamRefusal::Unknown)?.spool;
         if connection.persistent.is_some() {
             return Err(StreamRefusal::Persistent);
@@ -146,10 +147,17 @@ impl Shard {
             .catalog
             .resolve(&principal.space.id(), parts.filter)
             .is_some();
+        let scope = match is_aliased {
+            true => FilterScope::Alias,
+            false if principal.is_user() && parts.is_whole_in_broker(&principal) => {
+                FilterScope::WholeStream
+            }
+            false => FilterScope::Fixed,
+        };
         let reader = Reader {
             spool,
             asked: asked.clone(),
-            rules: ReaderRules::new(filters, permissions, is_aliased),
+            rules: ReaderRules::new(filters, permissions, scope),
             is_suspended,
             noted: Verdict::Allowed,
             start,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::{
+    access::StreamFilter,
     protocol::{codec::ReasonCode, reason::DropReason},
     shard::{
         Shard,
@@ -23,7 +24,7 @@ use crate::{
     time::Moment,
 };
 
-/// In records. A round then takes about a millisecond, after which live traffic is served again.
+/// In small records that few rules decide. A round then takes about a millisecond, after which live traffic is served again.
 const ROUND_BUDGET: usize = 4_096;
 const TURN_BUDGET: usize = 512;
 
@@ -79,6 +80,9 @@ impl Shard {
 
     #[inline(never)]
     pub(in crate::shard) fn run_stream_readers(&mut self, now: Moment) {
+        while let Some(slot) = self.streams.woken.pop_first() {
+            self.wake_readers_of(slot);
+        }
         let streams = &mut self.streams;
         if streams.retry_at.take_if(|at| *at <= now).is_some() {
             for (id, reader) in &mut streams.readers {
@@ -114,6 +118,29 @@ impl Shard {
             })
         });
         self.outbox.chunk_reads.extend(read);
+    }
+
+    /// The first reader of a connection may take its whole window, so the one that has waited the longest goes first.
+    fn wake_readers_of(&mut self, slot: u32) {
+        let streams = &mut self.streams;
+        if let Some((window, connection)) = streams
+            .windows
+            .get_mut(&slot)
+            .zip(self.connections.get(slot))
+        {
+            let mut filters = connection
+                .subscriptions
+                .iter()
+                .map(|one| one.asked.as_str());
+            window.has_live_subscriptions =
+                filters.any(|asked| StreamFilter::parse(asked).is_none());
+        }
+        let own = streams.readers.range_mut((slot, 0)..=(slot, u64::MAX));
+        let mut waiting = Vec::from_iter(own.filter(|(_, reader)| !reader.is_due));
+        waiting.sort_by_key(|(_, reader)| reader.last_sent);
+        for (id, reader) in waiting {
+            reader.wake(*id, &mut streams.due);
+        }
     }
 
     fn run_reader(&mut self, now: Moment, id: ReaderId, budget: &mut usize) {

@@ -85,6 +85,13 @@ impl Permissions {
                 .eq(other.roles.iter().map(Arc::as_ptr))
     }
 
+    /// The most rules that one decision compares.
+    pub(crate) fn rule_count(&self) -> usize {
+        let granted = self.grant.as_ref().and_then(|grant| grant.rules.as_ref());
+        let of_roles = self.roles.iter().map(|role| role.rules.len());
+        granted.unwrap_or(&self.identity.settings.rules).len() + of_roles.sum::<usize>()
+    }
+
     /// For another client of the same user.
     pub(crate) fn set_client_id(&mut self, client_id: &ClientId) {
         self.client_id.clone_from(client_id);
