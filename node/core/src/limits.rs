@@ -140,6 +140,9 @@ pub const TOPIC_BYTES: usize = 1024;
 
 // What follows can be changed in any release.
 
+/// The work of one step of a long task on a shard, in comparisons of a filter or topic with one rule.
+pub(crate) const STEP_WORK: usize = 64 * 1024;
+
 /// After this time, a client that reads nothing no longer holds back its publishers. Other clients may read the same
 /// topics, and many publishers wait only some seconds for an answer.
 pub(crate) const IDLE_READER_DELAY: Duration = Duration::from_secs(1);
@@ -166,6 +169,8 @@ pub struct Limits {
     pub broker_max_payload: Option<usize>,
     /// The send window of registry and broker logins. It exceeds [`Self::send_window`] only from feature level 7 on.
     pub backend_send_window: Option<u16>,
+    /// Whether an operator has chosen that window. It then replaces [`Self::qos_2_window`] for those logins.
+    pub is_backend_window_explicit: bool,
     /// Seconds; an MQTT 5 client that asks for more, or for none, gets this as its Server Keep Alive.
     pub max_keep_alive: Option<u16>,
     /// Subscriptions of one session; a further filter is answered with 0x80. Those that a session already has stay.
@@ -192,6 +197,9 @@ pub struct Limits {
     /// Messages sent to one subscriber at QoS 1 or 2 and not acknowledged; more wait in its queue. Those of persistent sessions
     /// are limited by the window of their queue.
     pub send_window: u16,
+    /// QoS 2 messages sent to a client before MQTT 5 that have no PUBCOMP yet. Such a client cannot state the size of its table
+    /// of packet identifiers, and firmware is written against Mosquitto, which sends 20.
+    pub qos_2_window: u8,
     /// The soft bound of a session's queue: above it, the answers to its publishers are held back, but not for longer
     /// than [`IDLE_READER_DELAY`] if the client reads nothing. Messages in the write buffer count by their bytes only, since
     /// many may come at once for a fast client too.
@@ -216,6 +224,7 @@ impl Default for Limits {
             max_payload: 256 * 1024,
             broker_max_payload: None,
             backend_send_window: None,
+            is_backend_window_explicit: false,
             max_keep_alive: None,
             max_subscriptions: 1_000,
             user_subscriptions: None,
@@ -227,6 +236,7 @@ impl Default for Limits {
             space_queue_bytes: 1024 * 1024 * 1024,
             max_inbound_inflight: 1024,
             send_window: 128,
+            qos_2_window: 20,
             soft_messages: 1_000,
             soft_bytes: 1024 * 1024,
             hard_messages: 100_000,

@@ -4,7 +4,10 @@
 //! read one by one as the client reads, never copied all at once. The queue of a persistent session is not here, see
 //! [`super::QueueDelivery`].
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::Duration,
+};
 
 use bytes::Bytes;
 
@@ -24,6 +27,8 @@ use crate::{
 
 /// An empty queue keeps its memory if it has room for at most this many packets.
 const KEEP: usize = 64;
+/// The queue is searched for the cursors of ended subscriptions once it has at most so many entries for each of those.
+const ENTRIES_PER_STOP: usize = 16;
 
 #[derive(Debug)]
 enum WaitingPacket {
@@ -47,6 +52,8 @@ struct Queue {
     bytes: usize,
     /// The last pump stopped at its [`SCAN_BUDGET`]: it has to be called again.
     is_scanning: bool,
+    /// The numbers of ended subscriptions whose cursors may still be among `waiting`.
+    stopped: BTreeSet<u32>,
 }
 
 /// What a pump did.
@@ -201,7 +208,7 @@ impl Outbound {
     /// Whether the connection has had a shared subscription.
     #[inline]
     pub(crate) fn has_groups(&self) -> bool {
-        self.unacked.has_groups
+        self.unacked.has_groups()
     }
 
     /// For [`QueueDelivery::pump`].
@@ -215,7 +222,7 @@ impl Outbound {
         self.writer.len() < PUMP_BYTES
             && match queue {
                 _ if qos == QoS::AtMostOnce => true,
-                None => self.unacked.has_room(),
+                None => self.unacked.has_room(qos),
                 Some(queue) => {
                     queue.has_room(&self.unacked)
                         && self.unacked.skip_to_group_id(|id| queue.uses(id))
@@ -264,9 +271,14 @@ impl Outbound {
 
     /// Stops sending the retained messages of a subscription that has ended or was replaced.
     pub(crate) fn stop_retained(&mut self, subscription: u32) {
-        if let Some(queue) = &mut self.queue {
+        let Some(queue) = &mut self.queue else {
+            return;
+        };
+        queue.stopped.insert(subscription);
+        if queue.waiting.len() <= queue.stopped.len() * ENTRIES_PER_STOP {
+            let stopped = std::mem::take(&mut queue.stopped);
             queue.waiting.retain(|waiting| match waiting {
-                WaitingPacket::Retained(cursor) => cursor.subscription != subscription,
+                WaitingPacket::Retained(cursor) => !stopped.contains(&cursor.subscription),
                 WaitingPacket::Packet { .. } => true,
             });
         }
@@ -420,8 +432,12 @@ impl Outbound {
             self.put_back(WaitingPacket::Retained(cursor));
             return PumpOutcome::Later;
         }
+        if self.queue().stopped.contains(&cursor.subscription) {
+            *budget -= 1;
+            return PumpOutcome::Nothing;
+        }
         // Whatever comes next may need an identifier, and what was looked at does not come back.
-        if cursor.qos != QoS::AtMostOnce && !self.unacked.has_room() {
+        if cursor.qos != QoS::AtMostOnce && !self.unacked.has_room(cursor.qos) {
             self.put_back(WaitingPacket::Retained(cursor));
             return PumpOutcome::Full;
         }

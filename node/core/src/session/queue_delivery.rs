@@ -442,6 +442,9 @@ impl QueueDelivery {
                 if entry.qos != QoS::AtMostOnce && (!self.has_room(shared) || shared.contains(id)) {
                     break;
                 }
+                if entry.qos == QoS::ExactlyOnce && !shared.takes_qos_2(self.sent.unacked_qos_2()) {
+                    break;
+                }
                 // A full queue cannot drop what was sent, so a large window must not cover all of it.
                 if self.sent.is_above(backlog.max_bytes() / 2) && position >= sent_before {
                     break;
@@ -523,7 +526,8 @@ impl QueueDelivery {
         }
         let ids = backlog.packet_ids();
         let id = ids.of(position);
-        let is_for_groups = |id: PacketId| shared.has_groups && id.value() > LAST_ID_BESIDE_GROUPS;
+        let is_for_groups =
+            |id: PacketId| shared.has_groups() && id.value() > LAST_ID_BESIDE_GROUPS;
         let is_taken = self.sent.has_id_below(id, ids.unique_from(position))
             || is_for_groups(id) && position >= self.sent_before;
         if !is_taken || !backlog.can_renumber {

@@ -25,6 +25,10 @@ pub(super) enum DeliveryStep {
 }
 
 impl DeliveryStep {
+    fn is_of_qos_2(self) -> bool {
+        matches!(self, Self::Pubrec | Self::Log | Self::Pubcomp)
+    }
+
     pub(super) fn first(qos: QoS) -> Self {
         match qos {
             QoS::AtMostOnce => Self::Nothing,
@@ -52,6 +56,8 @@ pub(super) struct SentWindow {
     bytes: u64,
     /// How many of them await anything.
     unacked: u32,
+    /// How many of those are at QoS 2.
+    unacked_qos_2: u32,
     /// How many at the front await nothing.
     acked_front: u32,
     /// How many have an identifier that a group could use.
@@ -69,6 +75,10 @@ impl SentWindow {
 
     pub(super) fn unacked(&self) -> usize {
         self.unacked as usize
+    }
+
+    pub(super) fn unacked_qos_2(&self) -> usize {
+        self.unacked_qos_2 as usize
     }
 
     pub(super) fn awaits_log(&self) -> bool {
@@ -141,6 +151,8 @@ impl SentWindow {
         }
         self.logging += u32::from(to == DeliveryStep::Log);
         self.logging -= u32::from(from == DeliveryStep::Log);
+        self.unacked_qos_2 += u32::from(to.is_of_qos_2());
+        self.unacked_qos_2 -= u32::from(from.is_of_qos_2());
         if to == DeliveryStep::Nothing {
             self.unacked -= 1;
             self.extend_acked_front();

@@ -15,6 +15,14 @@ const KEEP: usize = 128;
 /// In a persistent session, groups use the identifiers from this one on, and leave the others to its queue.
 pub(super) const FIRST_GROUP_ID: u16 = 32_769;
 
+/// [`UnackedMessages::qos_2_credit`] of a client that only its window limits.
+const UNLIMITED: u8 = u8::MAX;
+
+/// The client has acknowledged a message.
+const HAS_ACKNOWLEDGED: u8 = 1;
+/// The connection has had a shared subscription.
+const HAS_GROUPS: u8 = 2;
+
 /// What a message waits for before its identifier is free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AwaitedAck {
@@ -45,10 +53,10 @@ pub struct UnackedMessages {
     window: u16,
     /// See [`second`]; 0 until a message is written. Two bytes, which the struct had to spare.
     waiting_since: u16,
-    /// Whether the client has acknowledged anything yet.
-    has_any: bool,
-    /// Whether the connection has had a shared subscription.
-    pub(super) has_groups: bool,
+    /// How many more QoS 2 messages may await their PUBCOMP, or [`UNLIMITED`].
+    qos_2_credit: u8,
+    /// [`HAS_ACKNOWLEDGED`] and [`HAS_GROUPS`]. Another byte would make every connection larger.
+    flags: u8,
 }
 
 /// The second of a moment, wrapped; never 0.
@@ -63,9 +71,25 @@ impl UnackedMessages {
             next: PacketId::MIN,
             window,
             waiting_since: 0,
-            has_any: false,
-            has_groups: false,
+            qos_2_credit: UNLIMITED,
+            flags: 0,
         }
+    }
+
+    /// To be called before the first message.
+    pub(crate) fn limit_qos_2(&mut self, window: u8) {
+        self.qos_2_credit = window;
+    }
+
+    /// Whether another QoS 2 message may be sent, beside those that the queue of a persistent session has sent.
+    #[inline]
+    pub(super) fn takes_qos_2(&self, of_queue: usize) -> bool {
+        self.qos_2_credit == UNLIMITED || of_queue < usize::from(self.qos_2_credit)
+    }
+
+    #[inline]
+    pub(super) fn has_groups(&self) -> bool {
+        self.flags & HAS_GROUPS != 0
     }
 
     /// Starts the wait for an acknowledgement, unless one is running.
@@ -93,7 +117,7 @@ impl UnackedMessages {
     #[cfg(test)]
     pub fn acknowledged(window: u16) -> Self {
         Self {
-            has_any: true,
+            flags: HAS_ACKNOWLEDGED,
             ..Self::new(window)
         }
     }
@@ -110,24 +134,28 @@ impl UnackedMessages {
 
     /// Whether the client has acknowledged any message of this connection.
     pub(crate) fn has_acknowledged(&self) -> bool {
-        self.has_any
+        self.flags & HAS_ACKNOWLEDGED != 0
     }
 
-    /// Whether another message may be sent.
+    /// Whether another message at QoS 1 or 2 may be sent.
     #[inline]
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self, qos: QoS) -> bool {
         self.sent.len() < usize::from(self.window)
+            && (qos != QoS::ExactlyOnce || self.takes_qos_2(0))
     }
 
     /// An unused identifier for a message at QoS 1 or 2, if there is room.
     #[inline]
     pub fn take(&mut self, qos: QoS) -> Option<PacketId> {
-        if !self.has_room() {
+        if !self.has_room(qos) {
             return None;
         }
         let id = self.next;
         let awaits = match qos {
-            QoS::ExactlyOnce => AwaitedAck::Pubrec,
+            QoS::ExactlyOnce => {
+                self.qos_2_credit -= u8::from(self.qos_2_credit != UNLIMITED);
+                AwaitedAck::Pubrec
+            }
             _ => AwaitedAck::Puback,
         };
         self.sent.push_back(Sent { id, awaits });
@@ -158,9 +186,10 @@ impl UnackedMessages {
 
     /// The connection joins a group.
     pub(crate) fn share_with_groups(&mut self, epoch: Epoch) {
-        if !std::mem::replace(&mut self.has_groups, true) && self.sent.is_empty() {
+        if !self.has_groups() && self.sent.is_empty() {
             self.vary_ids(epoch);
         }
+        self.flags |= HAS_GROUPS;
     }
 
     /// Makes the identifiers differ from those of the session's last connection: a client may still acknowledge a message of that
@@ -185,7 +214,7 @@ impl UnackedMessages {
                     self.set_next(PacketId::new(id).unwrap_or(PacketId::MIN));
                 }
                 _ if is_used(self.next) => self.set_next(self.next.next()),
-                _ => return self.has_room(),
+                _ => return self.has_room(QoS::AtLeastOnce),
             }
         }
         false
@@ -197,7 +226,7 @@ impl UnackedMessages {
             return false;
         };
         self.sent[at].awaits = AwaitedAck::Pubcomp;
-        self.has_any = true;
+        self.flags |= HAS_ACKNOWLEDGED;
         true
     }
 
@@ -220,7 +249,10 @@ impl UnackedMessages {
             return false;
         };
         self.sent.remove(at);
-        self.has_any = true;
+        self.flags |= HAS_ACKNOWLEDGED;
+        if awaits != AwaitedAck::Puback {
+            self.qos_2_credit = self.qos_2_credit.saturating_add(1);
+        }
         if self.sent.is_empty() && self.sent.capacity() > KEEP {
             self.sent = VecDeque::new();
         }

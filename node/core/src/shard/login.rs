@@ -97,6 +97,9 @@ impl Shard {
         let session = self.session_request(now, &login, window);
         let window = window.unwrap_or(self.settings.limits.send_window);
         let mut outbound = Outbound::new(options, window.min(options.receive_maximum));
+        if let Some(window) = self.settings.qos_2_window(&login.principal, &options) {
+            outbound.unacked().limit_qos_2(window);
+        }
 
         let mut keep_alive = login.keep_alive;
         if let (Some(mqtt5), Some(max)) =

@@ -6,7 +6,7 @@ use crate::{
     ids::{Actor, Principal, ShardId, SpaceId},
     limits::{Limits, PROPERTY_BYTES, TOPIC_BYTES},
     protocol::topic::HashKey,
-    session::{Outbound, SessionBug},
+    session::{ConnectOptions, Outbound, SessionBug},
     shard::connection::Connection,
     state::{catalog::Credential, injected_bug::InjectedBug, persistent_sessions::SessionLimits},
 };
@@ -97,6 +97,17 @@ impl ShardSettings {
             _ if is_finalized => Some(window),
             _ => Some(window.min(self.limits.send_window)),
         }
+    }
+
+    /// The limit on a client's incomplete QoS 2 messages, unless only its send window applies.
+    pub(super) fn qos_2_window(
+        &self,
+        principal: &Principal,
+        options: &ConnectOptions,
+    ) -> Option<u8> {
+        let is_overridden =
+            self.limits.is_backend_window_explicit && !matches!(principal.actor, Actor::Device(_));
+        (!options.is_mqtt5() && !is_overridden).then_some(self.limits.qos_2_window)
     }
 
     /// A hash by which a connection remembers its credential.

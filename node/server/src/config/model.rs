@@ -20,6 +20,7 @@ const DEFAULT_PAYLOAD: usize = 256 * 1024;
 /// Brokers serve ready-made software, some of which publishes more.
 const DEFAULT_BROKER_PAYLOAD: usize = 1024 * 1024;
 /// A quarter of the packet identifiers.
+const DEFAULT_SEND_WINDOW: u16 = 1_024;
 const MAX_SEND_WINDOW: u16 = 16_384;
 /// One `Expire` command ends 16 sessions with all their subscriptions, in one step of apply.
 const MAX_SUBSCRIPTIONS: usize = 10_000;
@@ -416,10 +417,11 @@ pub struct Limits {
     /// registries, 1048576 in brokers.
     #[schemars(range(min = 1, max = MAX_PAYLOAD))]
     pub max_payload_bytes: Option<usize>,
-    /// Maximum unacknowledged QoS 1 and 2 messages sent to a client that logs in as a registry or broker. Devices have a window
-    /// of 128, and an MQTT 5 client can lower its own with Receive Maximum. Default: 1,024.
+    /// Maximum unacknowledged QoS 1 and 2 messages sent to a client that logs in as a registry, broker or user. Devices keep
+    /// their [own window](limits.md#send-window), and an MQTT 5 client can lower its own with Receive Maximum. Default: 1024, of
+    /// which 20 at QoS 2 before MQTT 5.
     #[schemars(range(min = 1, max = MAX_SEND_WINDOW))]
-    pub send_window: u16,
+    pub send_window: Option<u16>,
     /// Maximum keep-alive of MQTT 5 clients; 0 means no limit. A client that asks for more, or for none, gets this value as its
     /// Server Keep Alive. Earlier protocol versions are not affected. Default: 0.
     pub max_keep_alive_seconds: u16,
@@ -522,6 +524,10 @@ impl Limits {
             })
     }
 
+    pub fn backend_send_window(&self) -> u16 {
+        self.send_window.unwrap_or(DEFAULT_SEND_WINDOW)
+    }
+
     pub fn broker_max_payload(&self) -> usize {
         self.max_payload_bytes.unwrap_or(DEFAULT_BROKER_PAYLOAD)
     }
@@ -534,7 +540,7 @@ impl Default for Limits {
             device_connections: 1_000,
             space_connections: 1_000_000,
             max_payload_bytes: None,
-            send_window: 1_024,
+            send_window: None,
             max_keep_alive_seconds: 0,
             device_aliases: 5,
             device_messages_per_second: 0,

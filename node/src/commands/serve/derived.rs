@@ -173,7 +173,8 @@ pub(super) fn core_limits(config: &Config) -> limits::Limits {
     limits::Limits {
         max_payload: config.limits.max_payload(),
         broker_max_payload: Some(config.limits.broker_max_payload()),
-        backend_send_window: Some(config.limits.send_window),
+        backend_send_window: Some(config.limits.backend_send_window()),
+        is_backend_window_explicit: config.limits.send_window.is_some(),
         max_keep_alive: Some(config.limits.max_keep_alive_seconds).filter(|seconds| *seconds > 0),
         max_subscriptions: config.limits.session_subscriptions,
         user_subscriptions: Some(config.limits.max_user_subscriptions()),
