@@ -11,6 +11,7 @@ use std::{
 
 use crate::{
     ids::{ResourceId, SessionKey},
+    limits::STEP_WORK,
     protocol::{
         reason::{CloseReason, DropReason},
         topic::TopicFilter,
@@ -25,6 +26,9 @@ use crate::{
     },
     time::Moment,
 };
+
+/// The default limit of a user's subscriptions stays below this with the rules of a built-in role.
+const MAX_READ_COMPARISONS: usize = 8 * STEP_WORK;
 
 #[derive(Default)]
 pub(super) struct ClientAccessTable {
@@ -98,6 +102,11 @@ impl ClientAccessTable {
     #[inline]
     pub(super) fn permissions(&self, slot: u32) -> Option<&Permissions> {
         self.get(slot)?.permissions.as_ref()
+    }
+
+    /// 0 unless the client is a user.
+    pub(super) fn rule_count(&self, slot: u32) -> usize {
+        self.permissions(slot).map_or(0, Permissions::rule_count)
     }
 
     /// Whether the rules of a user allow it.
@@ -205,7 +214,8 @@ impl Shard {
         }
     }
 
-    /// Checks a client's deliveries from now on, unless it may read all of these filters.
+    /// Checks a client's deliveries from now on, unless it may read all of these filters. A client with so many
+    /// subscriptions and rules that comparing them would take long is always checked.
     pub(super) fn check_reads_of<'a>(
         &mut self,
         slot: u32,
@@ -224,7 +234,8 @@ impl Shard {
             connection.set(Flag::ChecksReads, covers_others);
         } else if let Some(access) = self.access.get_mut(slot)
             && let Some(permissions) = &access.permissions
-            && !permissions.reads_all(filters)
+            && (connection.subscriptions.len() * permissions.rule_count() > MAX_READ_COMPARISONS
+                || !permissions.reads_all(filters))
         {
             let mut hasher = self.settings.hash.build_hasher();
             permissions.hash_read_rules(&mut hasher);

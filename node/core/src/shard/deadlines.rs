@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::{
+    limits::STEP_WORK,
     protocol::reason::CloseReason,
     shard::{
         Shard,
@@ -16,6 +17,8 @@ use crate::{
 const LEAVING: Duration = Duration::from_secs(5);
 /// How long a client that is being closed may wait for its answers: a publisher can be held for days by a full queue.
 const LAST_ANSWERS: Duration = Duration::from_secs(2);
+/// How many connections continue their search of retained messages in one tick.
+const SEARCHES_PER_TICK: usize = 32;
 
 impl Shard {
     /// Closes the connections whose deadline has passed, and does all else that is due. `unsent` reports how many bytes are still
@@ -24,6 +27,8 @@ impl Shard {
         // The first tick after the pause treats it as a suspension.
         if self.is_paused(now) {
             self.schedule.was_paused = true;
+            // The lease waits for the adoption of the tables, and no client is served meanwhile.
+            self.continue_rechecks(now, usize::MAX);
             return;
         }
         self.allow_for_suspension(now);
@@ -39,8 +44,12 @@ impl Shard {
         self.handle_overdue_handovers(now);
         self.extend_handovers(now);
         self.send_due_releases(now);
-        for slot in std::mem::take(&mut self.schedule.reading_retained) {
-            self.fill_output(now, slot);
+        self.continue_rechecks(now, STEP_WORK);
+        self.continue_subscribes(now);
+        for _ in 0..self.schedule.reading_retained.len().min(SEARCHES_PER_TICK) {
+            if let Some(slot) = self.schedule.reading_retained.pop() {
+                self.fill_output(now, slot);
+            }
         }
         self.close_slow_consumers(now);
         self.finish_round(now);

@@ -48,15 +48,18 @@ mod publish_quota;
 mod publisher_acks;
 mod publisher_deadlock;
 mod publisher_waits;
+mod revocation;
 mod schedule;
 mod send_to_receivers;
 mod serving;
 mod settings;
 mod slab;
+mod slot_queue;
 mod stalled_clients;
 mod streams;
 mod submission;
 mod subscribe;
+mod subscribe_packet;
 mod subscription_index;
 mod subscription_lookup;
 mod system_topics;
@@ -85,6 +88,8 @@ mod full_queue_test;
 mod handover_test;
 #[cfg(test)]
 mod integrations_test;
+#[cfg(test)]
+mod long_work_test;
 #[cfg(test)]
 mod missing_contents_test;
 #[cfg(test)]

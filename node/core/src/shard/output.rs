@@ -93,7 +93,7 @@ impl Shard {
             &mut self.buffers,
         );
         self.counters.skipped(delivered.skipped);
-        if connection.outbound.is_scanning() && !self.schedule.reading_retained.contains(&slot) {
+        if connection.outbound.is_scanning() {
             self.schedule.reading_retained.push(slot);
         }
         for (qos, messages) in delivered.published.into_iter().enumerate() {

@@ -12,7 +12,8 @@ use std::{
 use crate::{
     shard::{
         connection::ConnectionRef, deferred_acks::DeferredAcks, delayed_releases::DelayedReleases,
-        parked_messages::ParkedMessages, timers::Timers,
+        parked_messages::ParkedMessages, revocation::Rechecks, slot_queue::SlotQueue,
+        subscribe_packet::SubscribeSteps, timers::Timers,
     },
     time::Moment,
 };
@@ -39,7 +40,9 @@ pub(super) struct Schedule {
     /// When each of those connections is next checked for progress, in order, and when it was taken over.
     pub(super) handover_checks: VecDeque<(Moment, Moment, ConnectionRef)>,
     /// Connections that are to get more retained or parked messages.
-    pub(super) reading_retained: Vec<u32>,
+    pub(super) reading_retained: SlotQueue,
+    pub(super) rechecks: Rechecks,
+    pub(super) subscribe_steps: SubscribeSteps,
     /// Connections whose next publish needs a link or a spool that takes no more.
     pub(super) waiting_for_link: Vec<u32>,
     /// Connections with messages that wait until this node knows more of the log, or their queue has sent what it can.
@@ -62,7 +65,9 @@ impl Schedule {
             activity: VecDeque::new(),
             handovers: VecDeque::new(),
             handover_checks: VecDeque::new(),
-            reading_retained: Vec::new(),
+            reading_retained: SlotQueue::default(),
+            rechecks: Rechecks::default(),
+            subscribe_steps: SubscribeSteps::default(),
             waiting_for_link: Vec::new(),
             delayed_messages: BTreeSet::new(),
             parked_messages: ParkedMessages::default(),
@@ -73,7 +78,10 @@ impl Schedule {
 
     /// When something is to be done; a moment that has passed if that is now.
     pub(super) fn next_deadline(&self, has_connections: bool) -> Option<Moment> {
-        if !self.reading_retained.is_empty() {
+        if !self.reading_retained.is_empty()
+            || self.rechecks.has_work()
+            || self.subscribe_steps.has_work()
+        {
             return Some(Moment(0));
         }
         let tick = has_connections.then(|| self.last_tick + TICK);

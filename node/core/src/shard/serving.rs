@@ -1,17 +1,17 @@
-//! Handles what control and the links say about the node: a new table, revoked credentials, full links, and the end of
+//! Handles what control and the links say about the node: a new table, full links, and the end of
 //! this incarnation of the node, by a drain in order or by a fence at once.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use crate::{
     cluster::{routing_table::RoutingTable, shard_messages::ControlRequest},
-    ids::{Index, NodeSet, Principal},
+    ids::NodeSet,
+    limits::STEP_WORK,
     protocol::reason::CloseReason,
     shard::{
         Shard,
-        connection::{Connection, Flag, Phase, ReadPause},
+        connection::{Flag, Phase, ReadPause},
     },
-    state::catalog::{Catalog, RevokedAccess},
     time::Moment,
 };
 
@@ -48,13 +48,13 @@ impl Shard {
             !batch.is_empty() || cluster.is_running(*slot, *incarnation)
         });
         self.revoke(now, old.unwrap_or(table), table);
-        // An edit of a role changes no resource.
-        if has_new_catalog || !table.revoked.is_empty() {
-            self.recheck_readers(now);
-        }
         self.close_early_readers(now, old.unwrap_or(table), table);
-        // This confirms that no connection of a revoked credential is served here.
-        self.request(ControlRequest::TableAdopted(table.index));
+        // An edit of a role changes no resource.
+        let may_change_readers = has_new_catalog || !table.revoked.is_empty();
+        self.schedule
+            .rechecks
+            .push_table(table.index, may_change_readers);
+        self.continue_rechecks(now, STEP_WORK);
         if !ended.is_empty() {
             for requester in self.confirmations.forget_nodes(ended) {
                 self.notify(now, Some(requester));
@@ -64,61 +64,6 @@ impl Shard {
             self.resume_link_waiters(now);
         }
         self.deliver_all_delayed(now);
-    }
-
-    /// Closes every connection whose access was revoked, also one that waits for its session, and applies changed rules.
-    fn revoke(&mut self, now: Moment, old: &RoutingTable, table: &RoutingTable) {
-        if table.revoked.is_empty() {
-            return;
-        }
-        let mut latest = BTreeMap::new();
-        let mut credentials: BTreeMap<(Principal, u32), RevokedAccess> = BTreeMap::new();
-        for (number, one) in table.revoked.iter().enumerate() {
-            let index = table.revoked_at.get(number).copied();
-            latest.insert(*one, index.unwrap_or(Index(u64::MAX)));
-            match one {
-                RevokedAccess::Space(space) => self.subscriptions.forget_counts(space),
-                RevokedAccess::Credential(whose, which) => {
-                    credentials.insert((*whose, self.settings.hash_credential(which)), *one);
-                }
-                RevokedAccess::Principal(_) | RevokedAccess::Recheck(..) => {}
-            }
-        }
-        for slot in self.connections.slots() {
-            let Some(connection) = self.connections.get(slot) else {
-                continue;
-            };
-            let principal = connection.key.principal;
-            let is_rechecked = [None, Some(principal.actor)]
-                .into_iter()
-                .any(|actor| latest.contains_key(&RevokedAccess::Recheck(principal.space, actor)));
-            let is_revoked = |one: RevokedAccess| {
-                latest.get(&one).is_some_and(|index| {
-                    !follows_undo(connection, (one, *index), &old.catalog, &table.catalog)
-                })
-            };
-            let credential = credentials.get(&(principal, connection.credential));
-            let covered = is_rechecked && self.has_lost_access(slot)
-                || credential.copied().is_some_and(is_revoked)
-                || is_revoked(RevokedAccess::Principal(principal))
-                || is_revoked(RevokedAccess::Space(principal.space));
-            if !covered {
-                if is_rechecked && !connection.is_closing() {
-                    self.apply_permissions(now, slot);
-                    self.recheck_groups(now, slot);
-                    // Its rates may have risen; otherwise the next message pauses it again.
-                    self.resume(now, slot, ReadPause::Rate);
-                }
-                continue;
-            }
-            self.outbox.close_before_requests = true;
-            if connection.is_closing() {
-                // It may still have something to be written, which must not leave either.
-                self.close_without_output(slot);
-            } else {
-                self.close(now, slot, CloseReason::AuthRevoked);
-            }
-        }
     }
 
     /// Begins to shut down: takes no new clients, reads nothing more, and closes each connection once it has its
@@ -225,6 +170,7 @@ impl Shard {
         }
         self.groups.clear();
         self.streams.clear();
+        self.continue_rechecks(now, usize::MAX);
         self.request(ControlRequest::ConnectionsClosed);
     }
 
@@ -233,24 +179,4 @@ impl Shard {
             self.resume(now, slot, ReadPause::Link);
         }
     }
-}
-
-/// Whether a revocation was undone before the connection claimed its session. One table can have both changes.
-///
-/// The position of the claim is not enough: the login was checked against the `old` catalog, and apply does not know by
-/// which name.
-fn follows_undo(
-    connection: &Connection,
-    (revoked, index): (RevokedAccess, Index),
-    old: &Catalog,
-    new: &Catalog,
-) -> bool {
-    // Control reports a claim before any later table, so one that is still unanswered follows the revocation.
-    let is_later = connection.phase == Phase::Claiming || connection.epoch.0.index() > index;
-    let principal = &connection.key.principal;
-    let is_undone = match revoked {
-        RevokedAccess::Credential(_, credential) => new.is_login_allowed(principal, credential),
-        _ => new.serves(principal),
-    };
-    is_later && is_undone && !old.is_login_replaced_in(new, &principal.resource_id())
 }

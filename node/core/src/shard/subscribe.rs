@@ -1,4 +1,4 @@
-//! Handles SUBSCRIBE and UNSUBSCRIBE.
+//! Grants the filters of a SUBSCRIBE ([`super::subscribe_packet`]), begins their subscriptions, and handles UNSUBSCRIBE.
 //!
 //! The shard asks control for the filters of a SUBSCRIBE. Control answers once every node and shard routes by them, and
 //! this node has applied all retained messages that were acknowledged before. Then the filters enter the shard's index,
@@ -10,13 +10,11 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
-    access,
+    access::{self, StreamFilter},
     cluster::shard_messages::{ControlRequest, RequestId},
+    limits::STEP_WORK,
     protocol::{
-        codec::{
-            PacketId, QoS, Reason, ReasonCode, SubackCode, Subscribe, SubscriptionOptions,
-            Unsubscribe,
-        },
+        codec::{PacketId, QoS, Reason, ReasonCode, SubackCode, SubscriptionOptions, Unsubscribe},
         reason::CloseReason,
         topic::{self, TopicFilter},
     },
@@ -40,11 +38,11 @@ use crate::{
 
 /// How many SUBSCRIBEs, or UNSUBSCRIBEs, of one client may wait for control; a client with so many is not read. With the bound
 /// on packets this bounds the memory of their filters.
-const SUBSCRIBES_IN_FLIGHT: usize = 16;
+pub(super) const SUBSCRIBES_IN_FLIGHT: usize = 16;
 
 /// Why a filter is refused.
 #[derive(Clone, Copy)]
-enum Ungranted {
+pub(super) enum Ungranted {
     NoRight,
     /// Before feature level 7.
     SharedUnavailable,
@@ -71,7 +69,7 @@ impl From<JoinDenial> for Ungranted {
 }
 
 impl Ungranted {
-    fn reason(self) -> Reason<'static> {
+    pub(super) fn reason(self) -> Reason<'static> {
         match self {
             Self::NoRight => {
                 ReasonCode::NOT_AUTHORIZED.because("no permission to subscribe to this filter")
@@ -97,120 +95,8 @@ impl Ungranted {
 }
 
 impl Shard {
-    /// Handles a SUBSCRIBE, section 3.8.
-    pub(super) fn subscribe(
-        &mut self,
-        now: Moment,
-        slot: u32,
-        packet: &Subscribe<'_>,
-    ) -> PacketOutcome {
-        let Some(connection) = self.connections.get(slot) else {
-            return PacketOutcome::Stop;
-        };
-        // Whether there is room for more is known when those that wait are answered.
-        let asked = connection.subscribing.iter().map(|one| one.asks.len());
-        let asked = asked.sum::<usize>() + connection.subscriptions.len() + packet.count();
-        let is_open = !connection.subscribing.is_empty()
-            && asked > self.settings.max_subscriptions(connection);
-        // Control can answer them in another order, but the later one of a filter must replace the earlier [MQTT-3.8.4-3].
-        let waiting = connection.subscribing.iter().flat_map(|one| &one.asks);
-        let filters = BTreeSet::from_iter(waiting.clone().map(|ask| ask.asked.as_str()));
-        let replaces =
-            !filters.is_empty() && packet.entries().any(|(text, ..)| filters.contains(text));
-        if connection.subscribing.len() >= SUBSCRIBES_IN_FLIGHT || is_open || replaces {
-            self.pause(now, slot, ReadPause::Subscribe);
-            return PacketOutcome::Stop;
-        }
-        let (mut codes, mut asks) = (Vec::with_capacity(packet.count()), Vec::new());
-        let mut new = waiting.filter(|ask| ask.is_new).count();
-        let (mut denied, mut beyond, mut unusable) = (Vec::new(), Vec::new(), None);
-        let options = connection.outbound.writer.options();
-        let is_bridge = options.is_some_and(|options| options.is_bridge);
-        let mut reason_string = "";
-        for (at, (text, qos, mut options)) in packet.entries().enumerate() {
-            let is_shared = text.starts_with(TopicFilter::SHARE_PREFIX);
-            if is_shared && options.no_local {
-                return self.refuse(slot, ProtocolViolation::SharedNoLocal);
-            }
-            options.no_local |= is_bridge && !is_shared;
-            options.retain_as_published |= is_bridge;
-            let granted = match TopicFilter::new(text) {
-                Ok(asked) if self.names_stream(slot, &asked) => {
-                    let wanted = (asked, packet.user_property("stream-offset"));
-                    self.grant_stream(now, slot, (asks.len(), new, at), wanted, (qos, options))
-                }
-                Ok(asked) => match self.grant(slot, (asks.len(), new), asked, (qos, options), at) {
-                    // Its registry or broker has no stream at all.
-                    Err(Ungranted::NoRight) if text.starts_with("$stream/") => {
-                        Err(Ungranted::Stream(StreamRefusal::Unknown))
-                    }
-                    granted => granted,
-                },
-                Err(topic::Error::TooLong { .. }) => Err(Ungranted::TooLong),
-                Err(_) if is_shared => Err(Ungranted::MalformedShare),
-                Err(error) => return self.refuse(slot, ProtocolViolation::Topic(error)),
-            };
-            let why = match granted {
-                Ok(ask) => {
-                    if text == "#" && ask.form == TopicForm::Alias {
-                        let note = ClientActivity::SubscribedToAliases { slot };
-                        self.outbox.notes.push(note);
-                    }
-                    codes.push(SubackCode::Granted(ask.qos));
-                    new += usize::from(ask.is_new);
-                    asks.push(ask);
-                    continue;
-                }
-                Err(why) => why,
-            };
-            match why {
-                Ungranted::NoRight
-                | Ungranted::ReservedGroup
-                | Ungranted::SharedUnavailable
-                | Ungranted::Stream(StreamRefusal::NoRight)
-                | Ungranted::MalformedShare => denied.push(text.to_owned()),
-                Ungranted::TooMany => beyond.push(text.to_owned()),
-                Ungranted::TooManyGroups
-                | Ungranted::TooLong
-                | Ungranted::NoRoom
-                | Ungranted::Stream(_) => _ = unusable.get_or_insert((text, why.reason().text)),
-                Ungranted::Gone => {}
-            }
-            codes.push(SubackCode::Refused(why.reason().code));
-            if reason_string.is_empty() {
-                reason_string = why.reason().text;
-            }
-        }
-        if !denied.is_empty() {
-            self.counters.denied_subscribe += denied.len() as u64;
-            let filters = denied;
-            self.outbox
-                .notes
-                .push(ClientActivity::SubscribeRefused { slot, filters });
-        }
-        if !beyond.is_empty() {
-            self.counters.beyond_subscriptions += beyond.len() as u64;
-            let filters = beyond;
-            self.outbox
-                .notes
-                .push(ClientActivity::TooManySubscriptions { slot, filters });
-        }
-        if let Some((filter, reason)) = unusable {
-            self.note_unusable(slot, filter, reason);
-        }
-        self.note_activity(now, slot, false);
-        self.request_filters(
-            now,
-            slot,
-            Some(packet.packet_id),
-            (codes, reason_string),
-            asks,
-        );
-        PacketOutcome::Done
-    }
-
     /// A SUBACK of MQTT 3.1.1 has no reason, so only the connection log can tell it.
-    fn note_unusable(&mut self, slot: u32, filter: &str, reason: &'static str) {
+    pub(super) fn note_unusable(&mut self, slot: u32, filter: &str, reason: &'static str) {
         self.outbox.notes.push(ClientActivity::FilterUnusable {
             slot,
             filter: filter.to_owned(),
@@ -220,7 +106,7 @@ impl Shard {
 
     /// Checks a client's rights and limits for one filter, and returns the canonical filters that it may read by it.
     /// `in_packet` filters of its SUBSCRIBE are granted already, and `new` subscriptions of the client are pending.
-    fn grant(
+    pub(super) fn grant(
         &mut self,
         slot: u32,
         (in_packet, new): (usize, usize),
@@ -290,7 +176,7 @@ impl Shard {
     }
 
     /// As [`Self::grant`], for a stream. `start` is the packet's.
-    fn grant_stream(
+    pub(super) fn grant_stream(
         &mut self,
         now: Moment,
         slot: u32,
@@ -472,7 +358,7 @@ impl Shard {
         mut views: &[RetainedMatches],
     ) {
         let (mut codes, mut reason_string) = (subscribing.codes, subscribing.reason_string);
-        let mut cursors = Vec::new();
+        let (mut cursors, mut replaced) = (Vec::new(), BTreeSet::new());
         let (mut released, mut unusable) = (Vec::new(), None);
         for ask in subscribing.asks {
             let own;
@@ -507,7 +393,7 @@ impl Shard {
                 }
                 Some(Ok(_)) | None => {}
             }
-            match self.install_subscription(slot, &ask, &mut cursors, &mut released) {
+            match self.install_subscription(slot, &ask, &mut replaced, &mut released) {
                 Some((subscription, true)) => {
                     self.add_cursors(slot, subscription, ask, own, &mut cursors)
                 }
@@ -527,6 +413,10 @@ impl Shard {
             slot,
             &ControlPacket::Suback(packet_id, &codes, reason_string),
         );
+        cursors.retain(|cursor| !replaced.contains(&cursor.subscription));
+        let skipped = (!cursors.is_empty())
+            .then(|| self.delayed_retained_topics(slot))
+            .flatten();
         let Some(connection) = self.connections.get_mut(slot) else {
             return;
         };
@@ -536,7 +426,8 @@ impl Shard {
             None if cursors.is_empty() && !connection.outbound.has_groups() => return,
             None => {}
         }
-        for cursor in cursors {
+        for mut cursor in cursors {
+            cursor.skipped.clone_from(&skipped);
             connection.outbound.send_retained(cursor);
         }
         self.fill_output(now, slot);
@@ -565,7 +456,6 @@ impl Shard {
         let Some(connection) = self.connections.get(slot) else {
             return;
         };
-        let skipped = self.delayed_retained_topics(slot);
         let cursor = |view, form, through| Cursor {
             subscription,
             subscription_id: ask.options.id.map(u32::from),
@@ -575,7 +465,7 @@ impl Shard {
             qos: ask.qos,
             form,
             through,
-            skipped: skipped.clone(),
+            skipped: None,
             last_message: (connection.persistent.as_ref())
                 .map_or(u64::MAX, |queue| queue.order.last_before(0)),
         };
@@ -598,13 +488,13 @@ impl Shard {
 
     /// Enters a subscription in place of one of the same filter [MQTT-3.8.4-3]. Returns its number and whether it gets
     /// the retained messages, or none if there is no room.
-    /// Adds the filters that are no longer needed to `released`, and removes the cursors of a subscription that
-    /// was replaced in its own packet.
+    /// Adds the filters that are no longer needed to `released`, and to `replaced` the number of a subscription whose
+    /// retained messages are no longer wanted.
     fn install_subscription(
         &mut self,
         slot: u32,
         ask: &PendingFilter,
-        cursors: &mut Vec<Cursor>,
+        replaced: &mut BTreeSet<u32>,
         released: &mut Vec<TopicFilter>,
     ) -> Option<(u32, bool)> {
         self.check_reads_of(slot, ask.interest());
@@ -643,7 +533,7 @@ impl Shard {
                 let old = std::mem::replace(&mut connection.subscriptions[at], installed);
                 if gets_retained {
                     connection.outbound.stop_retained(old.number);
-                    cursors.retain(|cursor| cursor.subscription != old.number);
+                    replaced.insert(old.number);
                 }
                 released.extend(self.subscriptions.remove(space, old));
             }
@@ -680,6 +570,7 @@ impl Shard {
             .flat_map(|connection| connection.subscribing.iter());
         let waiting: usize = subscribing.map(|one| one.asks.len()).sum();
         if waiting > self.settings.limits.max_subscriptions
+            || waiting * packet.filters().count() > STEP_WORK
             || persistent
                 .is_some_and(|persistent| persistent.unsubscribes.len() >= SUBSCRIBES_IN_FLIGHT)
         {
@@ -697,13 +588,13 @@ impl Shard {
         }
         self.note_activity(now, slot, false);
         let mut released = Vec::new();
-        let codes =
-            packet.filters().map(
-                |text| match self.unsubscribe_one(slot, text, &mut released) {
-                    true => ReasonCode::SUCCESS,
-                    false => ReasonCode::NO_SUBSCRIPTION_EXISTED,
-                },
-            );
+        let codes = packet.filters().map(|text| {
+            if !self.has_subscription(slot, text) {
+                return ReasonCode::NO_SUBSCRIPTION_EXISTED;
+            }
+            self.unsubscribe_one(slot, text, &mut released);
+            ReasonCode::SUCCESS
+        });
         let codes: Vec<ReasonCode> = codes.collect();
         self.release_filters(slot, released);
         let id = packet.packet_id;
@@ -718,44 +609,57 @@ impl Shard {
         PacketOutcome::Done
     }
 
-    /// Returns whether there was such a subscription.
+    /// Whether a connection has a live or waiting subscription with this filter.
+    fn has_subscription(&self, slot: u32, text: &str) -> bool {
+        self.connections.get(slot).is_some_and(|connection| {
+            let mut waiting = connection.subscribing.iter().flat_map(|one| &one.asks);
+            (self.subscription_lookup)
+                .position(slot, &connection.subscriptions, text)
+                .is_some()
+                || waiting.any(|ask| !ask.ended && ask.asked.as_str() == text)
+        })
+    }
+
     pub(super) fn unsubscribe_one(
         &mut self,
         slot: u32,
         text: &str,
         released: &mut Vec<TopicFilter>,
-    ) -> bool {
-        self.leave_group(slot, text);
-        self.remove_readers(slot, |_, asked| asked == text);
+    ) {
+        // Each of these calls goes through all groups or readers of the connection.
+        if text.starts_with(TopicFilter::SHARE_PREFIX) {
+            self.leave_group(slot, text);
+        } else if StreamFilter::parse(text).is_some() {
+            self.remove_readers(slot, |_, asked| asked == text);
+        }
         let Some(connection) = self.connections.get_mut(slot) else {
-            return false;
+            return;
         };
-        let mut was_pending = false;
         let asks = connection
             .subscribing
             .iter_mut()
             .flat_map(|waiting| &mut waiting.asks);
         for ask in asks.filter(|ask| !ask.ended && ask.asked.as_str() == text) {
-            (ask.ended, was_pending) = (true, true);
+            ask.ended = true;
             released.extend(ask.interest().cloned());
         }
         let Some(old) = self
             .subscription_lookup
             .remove(slot, &mut connection.subscriptions, text)
         else {
-            return was_pending;
+            return;
         };
         connection.outbound.stop_retained(old.number);
         self.counters.subscriptions -= 1;
         self.subscriptions
             .count(connection.space, |counts| counts.subscriptions -= 1);
         released.extend(self.subscriptions.remove(connection.space, old));
-        true
     }
 
     /// Ends all subscriptions of a connection, also those that wait for control.
     pub(super) fn unsubscribe_all(&mut self, slot: u32) {
         self.remove_readers(slot, |_, _| true);
+        self.schedule.subscribe_steps.forget(slot);
         let Some(connection) = self.connections.get_mut(slot) else {
             return;
         };

@@ -72,6 +72,8 @@ impl Subscriber {
 pub(super) struct SubscriptionIndex {
     hash: HashKey,
     spaces: Vec<Option<Space>>,
+    /// The positions in `spaces` that are `None`.
+    free: Vec<usize>,
     numbers: HashMap<SpaceId, u32, HashKey>,
     /// The messages sent in brokers that have no connection here now.
     sent_earlier: HashMap<SpaceId, u64, HashKey>,
@@ -118,6 +120,7 @@ impl SubscriptionIndex {
         Self {
             hash,
             spaces: Vec::new(),
+            free: Vec::new(),
             numbers: HashMap::with_hasher(hash),
             sent_earlier: HashMap::with_hasher(hash),
             version: 0,
@@ -136,8 +139,7 @@ impl SubscriptionIndex {
             }
             return number;
         }
-        let free = self.spaces.iter().position(Option::is_none);
-        let number = free.unwrap_or_else(|| {
+        let number = self.free.pop().unwrap_or_else(|| {
             self.spaces.push(None);
             self.spaces.len() - 1
         });
@@ -169,6 +171,7 @@ impl SubscriptionIndex {
                     .insert(space.id, space.counts.sent_messages);
             }
             *place = None;
+            self.free.push(number as usize);
         }
     }
 

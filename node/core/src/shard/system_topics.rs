@@ -2,7 +2,7 @@
 //!
 //! The node gathers them only on request, and they never enter the log or a link.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::{
     cluster::link::Message,
@@ -19,9 +19,11 @@ use crate::{
     time::Moment,
 };
 
-/// The subscriptions that have not had the statistics yet, by their connection and number.
+/// The filters of the subscriptions that have not had the statistics yet, by their connection and number.
 #[derive(Debug, Default)]
-pub(super) struct NewSystemSubscriptions(BTreeMap<SpaceId, BTreeSet<(ConnectionRef, u32)>>);
+pub(super) struct NewSystemSubscriptions(
+    BTreeMap<SpaceId, BTreeMap<(ConnectionRef, u32), TopicFilter>>,
+);
 
 impl Shard {
     pub fn space_counts(&self, space: &SpaceId) -> SpaceCounts {
@@ -45,7 +47,7 @@ impl Shard {
                     .0
                     .entry(space)
                     .or_default()
-                    .insert((of, number));
+                    .insert((of, number), ask.asked.clone());
             }
             self.outbox.notes.push(ClientActivity::StatisticsWanted {
                 space,
@@ -91,7 +93,7 @@ impl Shard {
                 });
             }
         }
-        for (of, number) in self
+        for ((of, number), asked) in self
             .new_system_subscriptions
             .0
             .remove(&space)
@@ -104,11 +106,13 @@ impl Shard {
             else {
                 continue;
             };
-            let Some(subscription) = connection
-                .subscriptions
-                .iter()
-                .find(|one| one.number == number)
-            else {
+            let at = (self.subscription_lookup).position(
+                of.slot,
+                &connection.subscriptions,
+                asked.as_str(),
+            );
+            let subscription = at.map(|at| &connection.subscriptions[at]);
+            let Some(subscription) = subscription.filter(|one| one.number == number) else {
                 continue;
             };
             let cursor = Cursor {
@@ -126,7 +130,7 @@ impl Shard {
             let was_idle = connection.outbound.is_idle();
             connection.outbound.send_retained(cursor);
             self.handle_new_output(now, of.slot, was_idle);
-            self.fill_output(now, of.slot);
+            self.schedule.reading_retained.push(of.slot);
         }
         self.close_slow_consumers(now);
     }

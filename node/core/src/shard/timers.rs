@@ -10,6 +10,8 @@ const WIDTH: u64 = 256;
 /// Lists: at that width the wheel spans 524 s, one and a half times a keep-alive of 349 s. What lies beyond waits in the last
 /// list and is looked at again then.
 const LISTS: usize = 2048;
+/// One fan-out or network failure gives all connections the same deadline. The others are due in the next round.
+const FIRED_PER_CALL: usize = 512;
 const NONE: u32 = u32::MAX;
 
 #[derive(Debug)]
@@ -106,12 +108,15 @@ impl Timers {
         self.armed -= 1;
     }
 
-    /// Takes out all slots whose list is due.
+    /// Takes out the slots whose list is due, until `due` has [`FIRED_PER_CALL`].
     pub(super) fn fire(&mut self, now: Moment, due: &mut Vec<u32>) {
         let until = now.0 / WIDTH;
         while self.armed > 0 && self.cursor <= until {
             let list = (self.cursor % LISTS as u64) as usize;
             while self.heads[list] != NONE {
+                if due.len() >= FIRED_PER_CALL {
+                    return;
+                }
                 let slot = self.heads[list];
                 due.push(slot);
                 self.disarm(slot);
@@ -178,6 +183,17 @@ mod tests {
             }
         }
         assert_eq!(seen, [0, 1, 2, 3, 4, 5, 6, 7]);
+    }
+
+    #[test]
+    fn many_slots_with_one_deadline_fire_in_steps() {
+        let mut timers = Timers::new();
+        (0..1_200).for_each(|slot| timers.arm(Moment(0), slot, Moment(1_000)));
+        let mut steps = Vec::new();
+        while timers.next().is_some_and(|next| next <= Moment(2_000)) {
+            steps.push(fired(&mut timers, 2_000).len());
+        }
+        assert_eq!(steps, [512, 512, 176]);
     }
 
     #[test]

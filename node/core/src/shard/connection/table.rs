@@ -1,8 +1,16 @@
 //! The connections of a shard by slot. A slot is used again; a [`ConnectionRef`] tells whether it still has the same
 //! connection.
 
+use std::{
+    collections::BTreeSet,
+    hash::{BuildHasher, Hash},
+};
+
 use super::Connection;
-use crate::ids::{ConnId, ShardId};
+use crate::{
+    ids::{ConnId, Principal, ShardId, SpaceId},
+    protocol::topic::HashKey,
+};
 
 /// The connections of a shard by slot.
 #[derive(Debug, Default)]
@@ -14,6 +22,8 @@ pub(in crate::shard) struct Connections {
 #[derive(Debug, Default)]
 struct Place {
     generation: u32,
+    /// Short hashes of the connection's space and principal. They fit into padding, where an index would cost each connection memory.
+    tags: (u16, u16),
     connection: Option<Box<Connection>>,
 }
 
@@ -24,6 +34,8 @@ impl Connections {
             self.places.len() as u32 - 1
         });
         let place = &mut self.places[slot as usize];
+        let principal = &connection.key.principal;
+        place.tags = (tag(&principal.space), tag(principal));
         place.connection = Some(Box::new(connection));
         ConnectionRef {
             slot,
@@ -79,6 +91,29 @@ impl Connections {
             .filter(|slot| self.get(*slot).is_some())
             .collect()
     }
+
+    /// The slots of the connections in these spaces or of these principals, and a few others. Reads no connection.
+    pub(in crate::shard) fn slots_of(
+        &self,
+        spaces: &[SpaceId],
+        principals: &[Principal],
+    ) -> Vec<u32> {
+        let spaces = BTreeSet::from_iter(spaces.iter().map(tag));
+        let principals = BTreeSet::from_iter(principals.iter().map(tag));
+        let is_wanted = |place: &Place| {
+            place.connection.is_some()
+                && (spaces.contains(&place.tags.0) || principals.contains(&place.tags.1))
+        };
+        let places = (0..).zip(&self.places);
+        places
+            .filter_map(|(slot, place)| is_wanted(place).then_some(slot))
+            .collect()
+    }
+}
+
+/// Needs no secret: a collision costs one more look at a connection.
+fn tag(value: &impl Hash) -> u16 {
+    HashKey::new(0, 0).hash_one(value) as u16
 }
 
 /// A connection that may end while something is under way for it: its slot may then have another one.
