@@ -79,6 +79,7 @@ impl Simulation {
                 | Effect::Catalog { revoked: None }
                 | Effect::QueuedFilter(_)
                 | Effect::DeadlineStored
+                | Effect::RetainedScanPaused { .. }
                 | Effect::DeviceOffline { .. }
                 | Effect::SlowSubscriber { .. }
                 | Effect::PathChanged { .. }

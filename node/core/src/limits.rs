@@ -67,6 +67,12 @@ pub const MAX_EXPORTS: usize = 1;
 /// How much one command removes, so that it does not take long: `Sweep` sessions and filters of an ended node, `Purge`
 /// retained messages and devices, `Expire` messages of ended persistent sessions.
 pub(crate) const SWEEP_BATCH: usize = 256;
+/// How many retained messages one SUBSCRIBE copies into a persistent session's queue. More follow as the client acknowledges.
+pub(crate) const RETAINED_COPIES: usize = 2_048;
+/// How many retained topics one SUBSCRIBE or `ScanRetained` visits without copying them. The simulation has few topics.
+pub(crate) const RETAINED_MISSES: usize = if cfg!(feature = "plant") { 2 } else { 2_048 };
+/// The same for other commands that continue a scan. It is lower because hundreds of acknowledgements can share an entry.
+pub(crate) const RETAINED_MISSES_PER_ACK: usize = RETAINED_MISSES.div_ceil(8);
 /// How many persistent sessions one `Expire` or `Purge` command ends. Each may have thousands of subscriptions to remove.
 pub(crate) const EXPIRY_BATCH: usize = 16;
 /// For how many persistent sessions, tokens or operations one `AdvanceClock` command sets an end.

@@ -21,7 +21,7 @@ use crate::{
         ConnectOptions, Cursor, EncodedPublish, OutgoingPublish, PacketWriter, Pool, QueueDelivery,
         SkippedCounts, UnackedMessages, packet_writer::PUMP_BYTES, retained_cursor::NextMatch,
     },
-    state::catalog::{Catalog, Permissions, RuleAction},
+    state::catalog::{Catalog, Permissions},
     time::{ClusterTime, Moment},
 };
 
@@ -441,16 +441,13 @@ impl Outbound {
             self.put_back(WaitingPacket::Retained(cursor));
             return PumpOutcome::Full;
         }
-        let (topic, value, named) = match cursor.next(catalog, *budget) {
+        let (topic, value, named) = match cursor.next((catalog, permissions), budget) {
             NextMatch::Found(topic, value, named) => (topic, value, named),
             NextMatch::Later => {
                 self.put_back(WaitingPacket::Retained(cursor));
                 return PumpOutcome::Later;
             }
-            NextMatch::End(left) => {
-                *budget = left;
-                return PumpOutcome::Nothing;
-            }
+            NextMatch::End => return PumpOutcome::Nothing,
         };
         let qos = value.qos.min(cursor.qos);
         let message = OutgoingPublish {
@@ -469,7 +466,6 @@ impl Outbound {
             .skipped
             .as_ref()
             .is_some_and(|topics| topics.contains(topic.as_str()))
-            || permissions.is_some_and(|rules| !rules.allows(RuleAction::Read, topic.as_str()))
         {
             PumpOutcome::Nothing
         } else if value.body.is_expired(time) {

@@ -12,8 +12,8 @@ use crate::{
         topic::{TopicFilter, TopicName},
     },
     state::{
-        catalog::{self, Catalog, TopicForm},
-        retained::{RetainedMatches, RetainedMessage, Step},
+        catalog::{self, Catalog, Permissions, RuleAction, TopicForm},
+        retained::{RetainedMatches, RetainedMessage, visit_cost},
     },
 };
 
@@ -47,18 +47,12 @@ pub(crate) struct FilterAliases {
     pub asked: TopicFilter,
     /// The alias whose values are being read, and what it stands for.
     pub alias: Option<(Arc<str>, Arc<str>)>,
-    /// The last that was looked at.
-    pub after: Option<Arc<str>>,
 }
 
 impl FilterAliases {
     /// Before the first alias.
     pub(crate) fn new(asked: TopicFilter) -> Self {
-        Self {
-            asked,
-            alias: None,
-            after: None,
-        }
+        Self { asked, alias: None }
     }
 }
 
@@ -81,96 +75,102 @@ pub(super) enum NextMatch {
     Found(TopicName, RetainedMessage, Option<AliasPrefix>),
     /// The budget is spent.
     Later,
-    /// There is none; so much of the budget is left.
-    End(usize),
+    End,
 }
 
 impl Cursor {
-    /// The next value; looks at `budget` of them at most, and at one at least.
-    pub(super) fn next(&mut self, catalog: Option<&Catalog>, budget: usize) -> NextMatch {
+    /// The next value that the client may read. Each topic or alias that is passed over reduces `budget`, and the search stops
+    /// when that is spent.
+    pub(super) fn next(
+        &mut self,
+        (catalog, permissions): (Option<&Catalog>, Option<&Permissions>),
+        budget: &mut usize,
+    ) -> NextMatch {
+        let cost = visit_cost(permissions);
+        let spend = || {
+            *budget = budget.saturating_sub(cost);
+            *budget > 0
+        };
         match (self.form, catalog) {
-            (TopicForm::Alias, Some(catalog)) => self.next_by_alias(catalog, budget),
-            (TopicForm::Alias, None) => NextMatch::End(budget),
-            _ => self.next_by_filter(catalog, budget),
+            (TopicForm::Alias, Some(catalog)) => self.next_by_alias(catalog, permissions, spend),
+            (TopicForm::Alias, None) => NextMatch::End,
+            _ => self.next_by_filter(catalog, permissions, spend),
         }
     }
 
-    fn next_by_filter(&mut self, catalog: Option<&Catalog>, budget: usize) -> NextMatch {
-        let mut left = budget;
-        loop {
-            let (topic, value) = match self.view.step_after(self.after.as_ref(), left) {
-                Step::Found(topic, value) => (topic.clone(), value.clone()),
-                Step::Later(topic) => {
-                    self.after = Some(topic.clone());
-                    return NextMatch::Later;
-                }
-                // How many topics it looked at is not known, only that they were fewer than the budget. An eighth of
-                // the rest is counted for each view: so one call looks at eight budgets of topics at most, and still
-                // gets through many views that are empty.
-                Step::End => return NextMatch::End(left - left.div_ceil(8)),
-            };
-            self.after = Some(topic.clone());
-            let is_taken = self.form == TopicForm::Plain
+    fn next_by_filter(
+        &mut self,
+        catalog: Option<&Catalog>,
+        permissions: Option<&Permissions>,
+        mut spend: impl FnMut() -> bool,
+    ) -> NextMatch {
+        let is_taken = |topic: &TopicName| {
+            self.form == TopicForm::Plain
                 && catalog.is_some_and(|catalog| {
                     catalog::is_plain_name_taken(&self.principal.space, topic.as_str(), catalog)
-                });
-            if !is_taken {
-                return NextMatch::Found(topic, value, None);
-            }
-            left -= 1;
-            if left == 0 {
-                return NextMatch::Later;
-            }
+                })
+        };
+        let RetainedMatches { values, filter } = &self.view;
+        let after = self.after.as_ref().map(TopicName::as_str);
+        for (topic, value) in values.search(Some(filter), permissions, after) {
+            let next = match value.filter(|_| !is_taken(topic)) {
+                Some(value) => NextMatch::Found(topic.clone(), value.clone(), None),
+                None if spend() => continue,
+                None => NextMatch::Later,
+            };
+            self.after = Some(topic.clone());
+            return next;
         }
+        // A SUBSCRIBE may have many filters that match nothing.
+        spend();
+        NextMatch::End
     }
 
-    fn next_by_alias(&mut self, catalog: &Catalog, budget: usize) -> NextMatch {
+    fn next_by_alias(
+        &mut self,
+        catalog: &Catalog,
+        permissions: Option<&Permissions>,
+        mut spend: impl FnMut() -> bool,
+    ) -> NextMatch {
         let Some(through) = &mut self.through else {
-            return NextMatch::End(budget);
+            return NextMatch::End;
         };
-        let mut left = budget;
         loop {
-            while let Some((alias, prefix)) = &through.alias {
-                let Some((topic, value)) = self.view.next_under(prefix, self.after.as_ref()) else {
-                    through.alias = None;
-                    break;
-                };
-                self.after = Some(topic.clone());
-                let name = catalog::name_of(&self.principal, &through.asked, alias, prefix, topic);
-                if name.is_some() {
-                    let named = AliasPrefix {
-                        alias: Arc::clone(alias),
-                        prefix: prefix.len(),
+            if let Some((alias, prefix)) = &through.alias {
+                let after = self.after.take();
+                let topics =
+                    (self.view.values).under(prefix, after.as_ref().map(TopicName::as_str));
+                for (topic, value) in topics {
+                    let name =
+                        catalog::name_of(&self.principal, &through.asked, alias, prefix, topic);
+                    let is_readable =
+                        |rules: &Permissions| rules.allows(RuleAction::Read, topic.as_str());
+                    let next = if name.is_some() && permissions.is_none_or(is_readable) {
+                        let named = AliasPrefix {
+                            alias: Arc::clone(alias),
+                            prefix: prefix.len(),
+                        };
+                        NextMatch::Found(topic.clone(), value.clone(), Some(named))
+                    } else if spend() {
+                        continue;
+                    } else {
+                        NextMatch::Later
                     };
-                    return NextMatch::Found(topic.clone(), value.clone(), Some(named));
-                }
-                left -= 1;
-                if left == 0 {
-                    return NextMatch::Later;
+                    self.after = Some(topic.clone());
+                    return next;
                 }
             }
-            self.after = None;
-            let after = through.after.take();
-            let aliases =
-                catalog::readable(&self.principal, &through.asked, after.as_deref(), catalog);
-            let mut last = None;
-            for (alias, prefix) in aliases {
-                last = Some(Arc::clone(alias));
-                left -= 1;
-                through.alias = prefix.map(|prefix| (Arc::clone(alias), Arc::clone(prefix)));
-                if left == 0 || prefix.is_some() {
-                    break;
-                }
-            }
-            let Some(last) = last else {
-                return NextMatch::End(left);
-            };
-            through.after = Some(last);
-            if left == 0 {
-                return NextMatch::Later;
-            }
+            let after = through.alias.take().map(|(alias, _)| alias);
+            through.alias =
+                catalog::readable(&self.principal, &through.asked, after.as_deref(), catalog)
+                    .next()
+                    .map(|(alias, prefix)| (Arc::clone(alias), Arc::clone(prefix)));
+            let has_budget = spend();
             if through.alias.is_none() {
-                return NextMatch::End(left);
+                return NextMatch::End;
+            }
+            if !has_budget {
+                return NextMatch::Later;
             }
         }
     }

@@ -3,7 +3,10 @@
 //! The parts that shed or pace work note their cause here. Nothing decides by it.
 
 use std::{
-    sync::{Mutex, PoisonError},
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -22,6 +25,8 @@ const OVERLOAD_AGE: Duration = Duration::from_secs(60);
 const FENCE_AGE: Duration = Duration::from_secs(15 * 60);
 
 static NOTED: Mutex<[Option<Moment>; Cause::ALL.len()]> = Mutex::new([None; Cause::ALL.len()]);
+/// The time spent applying the metadata log since the last [`take_apply_time`].
+static APPLY_NANOS: AtomicU64 = AtomicU64::new(0);
 static FENCED: Mutex<Option<(Moment, FenceCause)>> = Mutex::new(None);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +64,7 @@ impl Cause {
     pub fn advice(self) -> &'static str {
         match self {
             Self::Apply => {
-                "give each node more CPU; adding nodes does not help, since every node applies the whole log"
+                "give each node more CPU, or queue fewer live and retained messages for persistent sessions; adding nodes does not help, since every node applies the whole log"
             }
             Self::Logins => {
                 "wait if a fleet is reconnecting; if it lasts, add nodes or CPU, and let clients back off between attempts"
@@ -88,6 +93,14 @@ pub(crate) fn note(cause: Cause) {
             cause.description()
         );
     }
+}
+
+pub(crate) fn add_apply_time(nanos: u64) {
+    APPLY_NANOS.fetch_add(nanos, Ordering::Relaxed);
+}
+
+pub(crate) fn take_apply_time() -> Duration {
+    Duration::from_nanos(APPLY_NANOS.swap(0, Ordering::Relaxed))
 }
 
 pub fn causes() -> Vec<Cause> {

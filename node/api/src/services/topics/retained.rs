@@ -2,11 +2,7 @@
 
 use mainstay_core::{
     ids::{Actor, Principal, SpaceId},
-    protocol::{
-        body::Body,
-        codec::QoS,
-        topic::{TopicFilter, TopicName},
-    },
+    protocol::{body::Body, codec::QoS, topic::TopicName},
     state::{
         replica::{Command, DeliveryPath, LoggedPublish, Outcome, Publisher, Refusal, Replica},
         retained::RetainedMessage,
@@ -52,23 +48,18 @@ pub(super) async fn list(
     let after = after.map_err(|_| paging::invalid_token())?;
 
     let (retained, now) = (state.retained(space), context.cluster().cluster_time());
-    let prefix = filter.as_ref().map_or("", TopicFilter::literal_prefix);
-    // A filter without wildcards can match only the first topic with its prefix.
-    let is_exact = filter.as_ref().is_some_and(|filter| !filter.has_wildcard());
-    let candidates = retained.under(prefix, after.as_deref());
-    let candidates = candidates.take(if is_exact { 1 } else { usize::MAX });
+    let candidates = retained.search(filter.as_ref(), None, after.as_deref());
     let mut response = v1::ListRetainedResponse::default();
     let (mut last, mut bytes) = ("", 0);
     for (scanned, (topic, message)) in candidates.enumerate() {
         let topic = topic.as_str();
-        let is_listed = filter.as_ref().is_none_or(|filter| filter.matches(topic))
-            && !message.body.is_expired(now);
+        let listed = message.filter(|message| !message.body.is_expired(now));
         let is_full = response.messages.len() == page.limit() || bytes > paging::PAGE_BYTES;
-        if scanned == SCAN_LIMIT || (is_listed && is_full) {
+        if scanned == SCAN_LIMIT || (listed.is_some() && is_full) {
             response.next_page_token = page.token_at(last.as_bytes());
             break;
         }
-        if is_listed {
+        if let Some(message) = listed {
             let message = topic_message(topic, message.body.at(now), message.qos, payloads);
             bytes += message.encoded_len();
             response.messages.push(message);

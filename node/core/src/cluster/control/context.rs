@@ -120,7 +120,7 @@ impl Context<'_> {
     fn weight_of(&self, command: &Command) -> usize {
         let size = match command {
             Command::UpdateSession {
-                update: SessionUpdate::Subscribe(_),
+                update: SessionUpdate::Subscribe(_) | SessionUpdate::ScanRetained,
                 ..
             } => self.state.retained_count(),
             Command::UpdateSession { .. } => 0,

@@ -548,6 +548,9 @@ impl Control {
                     running.changed_queues.send(&mut context);
                 }
             }
+            Effect::RetainedScanPaused { incarnation, epoch } if *incarnation == own => {
+                running.retained_scans.handle_paused(*epoch);
+            }
             Effect::MessagesDropped {
                 incarnation,
                 reason,
@@ -568,7 +571,10 @@ impl Control {
                 running.handle_routes_changed(index);
             }
             // They are for another node.
-            Effect::Gap { .. } | Effect::DeviceOffline { .. } | Effect::MessagesDropped { .. } => {}
+            Effect::Gap { .. }
+            | Effect::DeviceOffline { .. }
+            | Effect::MessagesDropped { .. }
+            | Effect::RetainedScanPaused { .. } => {}
             // They were handled above.
             Effect::NodeUp { .. } | Effect::NodeDown { .. } => {}
             // They are for the storage of messages.

@@ -37,6 +37,7 @@ mod recent_claims;
 mod recent_deliveries;
 mod reply_target;
 mod reports;
+mod retained_scans;
 mod routing;
 mod running_incarnation;
 mod separation;
@@ -345,6 +346,11 @@ impl Control {
     /// Whether this node proposes far less than it could, because it or a peer applies too slowly.
     pub fn is_overloaded(&self) -> bool {
         self.pace.is_overloaded()
+    }
+
+    /// Whether a command of the work lane has waited long since the last call, for any reason.
+    pub fn take_long_wait(&mut self) -> bool {
+        self.pace.take_long_wait()
     }
 
     /// Whether publishers have had to wait long for the log since the last call.

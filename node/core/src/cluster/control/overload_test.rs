@@ -277,6 +277,18 @@ fn a_burst_of_commands_on_all_nodes_costs_no_lease_and_is_reported() {
 }
 
 #[test]
+fn a_long_wait_in_the_lane_is_reported_even_without_apply_lag() {
+    let mut cluster = SlowCluster::new(&[10_000]);
+    for (commands, is_long) in [(10, false), (20_000, true), (10, false)] {
+        cluster.request(0, (0..commands).map(|_| update(None)));
+        cluster.round_trip();
+        let control = &mut cluster.world.nodes[0].control;
+        assert_eq!(control.take_long_wait(), is_long, "{commands}");
+        assert!(!control.is_overloaded());
+    }
+}
+
+#[test]
 fn entries_grow_to_their_full_size_while_the_cluster_keeps_up() {
     let mut cluster = SlowCluster::new(&[20_000]);
     cluster.request(0, (0..30_000).map(|_| update(None)));

@@ -53,6 +53,9 @@ pub(super) struct Pace {
     limited_at: Option<Moment>,
     /// When this node's lag was last near `stall_after`.
     stalled_at: Option<Moment>,
+    /// A command of the work lane that is not applied yet: when it was the last one there, and its number.
+    sampled_command: Option<(Moment, u64)>,
+    has_waited_long: bool,
     /// Lowered by the simulation, whose few clients would never fill an entry.
     pub(super) max_cleanups: usize,
 }
@@ -75,6 +78,8 @@ impl Pace {
             strain: 0,
             limited_at: None,
             stalled_at: None,
+            sampled_command: None,
+            has_waited_long: false,
             max_cleanups: usize::MAX,
         }
     }
@@ -101,6 +106,10 @@ impl Pace {
         adopted: Option<Index>,
         proposer: &Proposer<T>,
     ) {
+        match adopted {
+            Some(_) => self.sample_wait(now, proposer),
+            None => self.sampled_command = None,
+        }
         let adopted = adopted.unwrap_or(self.committed);
         let is_applied = |(_, index): &mut (Moment, Index)| *index <= adopted;
         while self.unapplied.pop_front_if(is_applied).is_some() {}
@@ -164,6 +173,23 @@ impl Pace {
     /// Whether this node lagged enough to be refused a lease within the last `span`.
     pub(super) fn has_stalled(&self, now: Moment, span: Duration) -> bool {
         self.stalled_at.is_some_and(|at| now.since(at) <= span)
+    }
+
+    /// Whether a command has waited longer than the target since the last call. Small entries keep the lag low even if apply is
+    /// far behind the lane, so the lag does not show this.
+    pub(super) fn take_long_wait(&mut self) -> bool {
+        std::mem::take(&mut self.has_waited_long)
+    }
+
+    fn sample_wait<T>(&mut self, now: Moment, proposer: &Proposer<T>) {
+        if let Some((at, number)) = self.sampled_command {
+            self.has_waited_long |= now.since(at) > self.target;
+            if proposer.answered() < number {
+                return;
+            }
+        }
+        let last = proposer.submitted();
+        self.sampled_command = (proposer.answered() < last).then_some((now, last));
     }
 
     fn step(&mut self, now: Moment, answered: u64) {

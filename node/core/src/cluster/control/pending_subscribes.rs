@@ -33,7 +33,7 @@ use crate::{
     protocol::{reason::CloseReason, topic::TopicFilter},
     state::{
         replica::{Command, Lane, Refusal, SessionUpdate},
-        retained::{RetainedMatches, Step},
+        retained::RetainedMatches,
     },
     time::Moment,
 };
@@ -42,7 +42,7 @@ use crate::{
 /// a failure. Any further one fails.
 const MAX_WAITING: usize = 128 * 1024;
 
-/// How many retained messages control looks at to find that a filter matches none.
+/// How many retained topics control visits to find that a shard needs no view for a filter.
 const PROBED_TOPICS: usize = 4;
 
 /// The SUBSCRIBEs that wait, numbered in the order in which they came.
@@ -80,12 +80,13 @@ pub(super) struct SubscribeRequest {
 impl SubscribeRequest {
     /// Whether a command for these subscriptions would change nothing now.
     pub(super) fn changes_nothing(&self, context: &Context<'_>, keep: &KeptSubscriptions) -> bool {
-        let is_settled =
-            |own| (context.state).has_settled_subscriptions((own, keep.epoch), &keep.subscriptions);
-        keep.is_repeated
-            && (are_empty(&self.views(context))
-                || context.bug.has(ControlBug::RepeatMissesRetained))
-            && context.proposer.incarnation().is_some_and(is_settled)
+        let (state, subscriptions) = (context.state, &keep.subscriptions);
+        let is_unchanged = |own| {
+            state.has_settled_subscriptions((own, keep.epoch), subscriptions)
+                && (state.matches_no_retained((own, keep.epoch), subscriptions)
+                    || context.bug.has(ControlBug::RepeatMissesRetained))
+        };
+        keep.is_repeated && context.proposer.incarnation().is_some_and(is_unchanged)
     }
 
     fn views(&self, context: &Context<'_>) -> Vec<RetainedMatches> {
@@ -97,7 +98,13 @@ impl SubscribeRequest {
 
 /// It may answer `false` for views that match nothing.
 fn are_empty(views: &[RetainedMatches]) -> bool {
-    (views.iter()).all(|view| view.step_after(None, PROBED_TOPICS) == Step::End)
+    views.iter().all(|view| {
+        let mut visits = view
+            .values
+            .search(Some(&view.filter), None, None)
+            .enumerate();
+        visits.all(|(misses, (_, message))| message.is_none() && misses < PROBED_TOPICS)
+    })
 }
 
 /// Returns the number of the command.

@@ -10,6 +10,7 @@ use super::{
 use crate::{
     cluster::shard_messages::{ControlRequest, KeptSubscriptions, RequestId},
     ids::{Epoch, Principal},
+    limits::RETAINED_MISSES,
     protocol::codec::QoS,
     state::{
         catalog::TopicForm,
@@ -27,7 +28,10 @@ struct Scenario {
 
 impl Scenario {
     fn begin() -> Self {
-        let (mut world, claim) = with_broker_on(3);
+        Self::begin_in(with_broker_on(3))
+    }
+
+    fn begin_in((mut world, claim): (TestCluster, Claim)) -> Self {
         let session = Some(world.nodes[1].control.config.session_limits).into();
         let (principal, peer) = (claim.key.principal, Default::default());
         let claim = Claim { session, ..claim };
@@ -48,9 +52,13 @@ impl Scenario {
     }
 
     fn subscribe(&mut self, id: u64, qos: QoS) {
+        self.subscribe_to(id, "x/#", qos);
+    }
+
+    fn subscribe_to(&mut self, id: u64, text: &str, qos: QoS) {
         let subscription = PersistentSubscription {
-            canonical: vec![filter("x/#")],
-            asked: filter("x/#"),
+            canonical: vec![filter(text)],
+            asked: filter(text),
             form: TopicForm::Canonical,
             qos,
             aliased: Vec::new(),
@@ -59,7 +67,7 @@ impl Scenario {
         let request = ControlRequest::Subscribe {
             id: RequestId(id),
             space: SPACE(),
-            filters: vec![filter("x/#")],
+            filters: vec![filter(text)],
             keep: Some(KeptSubscriptions {
                 epoch: self.epoch,
                 subscriptions: vec![subscription],
@@ -75,6 +83,11 @@ impl Scenario {
     }
 
     fn retain_on(&mut self, node: usize, name: &str) {
+        self.propose_retained(node, name);
+        self.world.run_until_idle();
+    }
+
+    fn propose_retained(&mut self, node: usize, name: &str) {
         let message = LoggedPublish {
             space: SPACE(),
             publisher: Publisher::Api(self.principal),
@@ -87,7 +100,6 @@ impl Scenario {
         };
         let now = self.world.now;
         (self.world.nodes[node].control).handle_command(now, 1, Command::Publish(message));
-        self.world.run_until_idle();
     }
 
     /// The changes in the log, `true` for a SUBSCRIBE, and how many SUBSCRIBEs the shard was told to have none.
@@ -169,4 +181,39 @@ fn a_later_unsubscribe_does_not_overtake_it() {
     scenario.world.request(1, 1, request);
     scenario.world.nodes[1].does.apply = true;
     assert_eq!(scenario.finish(), (vec![true, true, false], 0));
+}
+
+#[test]
+fn a_filter_that_excludes_many_retained_topics_needs_no_command() {
+    let mut scenario = Scenario::begin();
+    for device in 0..100 {
+        scenario.propose_retained(0, &format!("y/state/{device}"));
+    }
+    scenario.world.advance(500);
+    for id in [3, 2] {
+        scenario.subscribe_to(id, "y/+/lamp", QoS::AtLeastOnce);
+        scenario.world.advance(500);
+    }
+    assert_eq!(scenario.finish(), (vec![true, true], 1));
+}
+
+#[test]
+fn a_scan_that_one_command_cannot_finish_is_continued_until_it_ends() {
+    let (mut world, claim) = with_broker_on(3);
+    world.raise_level(crate::state::replica::FeatureLevel::RELEASE_0_7);
+    world.clear();
+    let mut scenario = Scenario::begin_in((world, claim));
+    for device in 0..2 * RETAINED_MISSES {
+        scenario.propose_retained(0, &format!("y/{device}/state"));
+    }
+    scenario.retain_on(0, "y/last/config");
+    scenario.world.advance(2_000);
+    scenario.subscribe_to(2, "y/+/config", QoS::AtLeastOnce);
+    scenario.world.advance(500);
+    let sessions = scenario.world.nodes[0]
+        .control
+        .state()
+        .persistent_sessions();
+    assert_eq!(sessions.messages().count(), 1);
+    assert_eq!(scenario.finish(), (vec![true, true, false, false], 0));
 }

@@ -39,6 +39,8 @@ pub(super) enum ReplyTarget {
     Interest(InterestNumber),
     /// [`super::local_interest`], for the end of an interest.
     InterestEnd,
+    /// [`super::retained_scans`].
+    RetainedScan,
     Duty(Duty),
     GroupDuty(GroupDuty),
     /// The API or the local socket, by the `reply` of [`super::Control::handle_command`].

@@ -32,6 +32,7 @@ use crate::{
             read_indexes::ReadIndexes,
             reply_target::ReplyTarget,
             reports::Reports,
+            retained_scans::RetainedScans,
             routing::Routing,
         },
         proposer::ProposerFull,
@@ -93,6 +94,7 @@ pub(super) struct RunningIncarnation {
     pub(super) read_indexes: ReadIndexes,
     pub(super) local_interest: LocalInterest,
     pub(super) subscribes: PendingSubscribes,
+    pub(super) retained_scans: RetainedScans,
     pub(super) duties: LeaderDuties,
     pub(super) changed_queues: ChangedQueues,
     pub(super) dropped_messages: DroppedMessages,
@@ -136,6 +138,7 @@ impl RunningIncarnation {
             read_indexes: ReadIndexes::new(first_read),
             local_interest: LocalInterest::new(hash),
             subscribes: PendingSubscribes::default(),
+            retained_scans: RetainedScans::default(),
             duties: LeaderDuties::default(),
             changed_queues: ChangedQueues::default(),
             dropped_messages: DroppedMessages::default(),
@@ -452,6 +455,7 @@ impl RunningIncarnation {
                 self.reports.want(at);
             }
             ReplyTarget::InterestEnd => self.local_interest.handle_end_applied(),
+            ReplyTarget::RetainedScan => self.retained_scans.handle_applied(),
             ReplyTarget::Duty(duty) => self.duties.handle_done(duty, outcome),
             ReplyTarget::GroupDuty(duty) => self.group_duties.handle_done(duty),
             ReplyTarget::Api(reply) => context
@@ -535,6 +539,7 @@ impl RunningIncarnation {
         self.propose_session_limits(context);
         if self.stage == IncarnationStage::Serving {
             self.spools.propose_limits(context);
+            self.retained_scans.propose_due(context, self.incarnation);
         }
         if !context.state.data_groups().is_unused() {
             self.is_broken |= self.append_lanes.propose_due(context).is_err();

@@ -85,6 +85,7 @@ fn of_update(update: &SessionUpdate) -> usize {
         }
         SessionUpdate::Consume(_)
         | SessionUpdate::Renumber(..)
+        | SessionUpdate::ScanRetained
         | SessionUpdate::ReleasePacketId(_) => 0,
     }
 }

@@ -67,40 +67,41 @@ pub(crate) fn is_plain_name_taken(space: &SpaceId, topic: &str, catalog: &Catalo
     }
 }
 
-/// The aliases of a registry by which a filter may match something that its principal may read, those after `after`
-/// (`None`: from the first), in order, each with what it stands for. The last one that was looked at is always there,
-/// so that a caller can go on behind it; it stands for nothing if it does not match.
+/// The aliases after `after` by which a filter may match something that its principal may read, in order, each with the prefix
+/// that it stands for.
 pub(crate) fn readable<'a>(
     principal: &Principal,
-    filter: &TopicFilter,
+    filter: &'a TopicFilter,
     after: Option<&str>,
     catalog: &'a Catalog,
-) -> impl Iterator<Item = (&'a Arc<str>, Option<&'a Arc<str>>)> {
-    let literal = filter.literal_prefix().to_owned();
-    let registry = match principal.space {
-        SpaceId::Registry(id) | SpaceId::Broker(id) => id,
-    };
+) -> impl Iterator<Item = (&'a Arc<str>, &'a Arc<str>)> {
+    let (literal, registry) = (filter.literal_prefix(), principal.space.id());
     let actor = principal.topic_actor();
-    // At most one begins the literal, and then no other begins with it.
-    let shorter = match after {
-        None => catalog.alias_at_start(&registry, &literal),
-        Some(_) => None,
-    };
-    let from = after.map_or(literal.clone(), str::to_owned);
-    let longer = catalog
-        .list_aliases(&registry, &from)
-        .take_while(move |(alias, ..)| alias.starts_with(&*literal));
-    shorter
-        .into_iter()
-        .chain(longer)
-        .map(move |(alias, device, prefix)| {
-            let is_own = match actor {
-                Actor::Device(own) => own == device,
-                Actor::Registry => true,
-                Actor::Broker | Actor::User(_) => false,
-            };
-            (alias, is_own.then_some(prefix))
-        })
+    // A device reads only by its own aliases, so its search must not visit those of the whole registry.
+    let of_device = actor.device().map(|device| {
+        let is_wanted = |alias: &str| {
+            (alias.starts_with(literal) || literal.starts_with(alias)) && Some(alias) > after
+        };
+        let own = catalog.aliases_of(&device).iter();
+        let own = own.filter(|own| is_wanted(&own.alias));
+        let own = own.filter_map(|own| catalog.alias_at_start(&registry, &own.alias));
+        let mut own = Vec::from_iter(own.filter(|(_, owner, _)| *owner == device));
+        own.sort_unstable_by_key(|(alias, ..)| *alias);
+        own
+    });
+    let of_registry = (actor == Actor::Registry).then(|| {
+        // At most one alias is a prefix of the literal, and then no other begins with the literal.
+        let shorter = catalog.alias_at_start(&registry, literal);
+        let longer = catalog.list_aliases(&registry, after.unwrap_or(literal));
+        let longer = longer.take_while(move |(alias, ..)| alias.starts_with(literal));
+        shorter
+            .filter(|_| after.is_none())
+            .into_iter()
+            .chain(longer)
+    });
+    (of_device.into_iter().flatten())
+        .chain(of_registry.into_iter().flatten())
+        .map(|(alias, _, prefix)| (alias, prefix))
 }
 
 /// The name of a stored topic by an alias, if the filter matches it and its principal may read it so.

@@ -8,7 +8,10 @@ use std::{
 
 use crate::{
     ids::{Actor, ClientId, Principal, SessionKey, SpaceId},
-    protocol::{codec::QoS, topic::TopicFilter},
+    protocol::{
+        codec::QoS,
+        topic::{Skip, TopicFilter},
+    },
     state::catalog::{
         AllowedSlashes, Catalog, EVENTS, Identity, PacketFlags, Rule, RuleAction, STATE,
         SessionGrant, UserRole,
@@ -176,6 +179,29 @@ impl Permissions {
         self.first(action, |rule| {
             rule.matches(topic, levels, &values) && rule.applies_with(flags)
         })
+    }
+
+    /// Skips the topics after `topic` that may not be read: those that no allow rule matches, and the subtree of a deny rule up to
+    /// the next match of an earlier allow rule.
+    pub(crate) fn skip_unreadable(&self, topic: &str) -> Skip {
+        let (values, levels) = (self.values(), LevelBits::of_topic(topic));
+        let (mut next_allowed, mut past_denied) = (Skip::End, Skip::None);
+        self.first(RuleAction::Read, |rule| {
+            let filter = rule.resolve(&values);
+            match filter.filter(|_| rule.applies_with(PacketFlags::default())) {
+                Some(filter) if rule.is_allowed => {
+                    let skip = Skip::to_next_match(&filter, topic);
+                    next_allowed = skip.min(std::mem::replace(&mut next_allowed, Skip::End));
+                }
+                Some(filter) if rule.matches(topic, levels, &values) => {
+                    let skip = Skip::past_matches(&filter, topic).min(next_allowed.clone());
+                    past_denied = skip.max(std::mem::replace(&mut past_denied, Skip::None));
+                }
+                _ => {}
+            }
+            next_allowed == Skip::None
+        });
+        next_allowed.max(past_denied)
     }
 
     /// As [`Self::allows`] for reading, given the name under which the client gets a message.

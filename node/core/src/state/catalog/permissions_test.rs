@@ -7,7 +7,11 @@ use proptest::prelude::*;
 use super::*;
 use crate::{
     ids::{Actor, ClientId, LogPosition, Principal, ResourceId, SpaceId},
-    protocol::topic::{HashKey, TopicFilter},
+    protocol::{
+        codec::QoS,
+        topic::{HashKey, TopicFilter, TopicName},
+    },
+    state::retained::{RetainedMessage, SpaceRetained},
     time::WallTime,
 };
 
@@ -206,6 +210,16 @@ impl Client {
     }
 }
 
+/// `text` is `allow FILTER` or `deny FILTER`.
+fn read_rule(text: &str) -> Rule {
+    let (effect, filter) = text.split_once(' ').unwrap();
+    Rule {
+        is_allowed: effect == "allow",
+        action: RuleAction::Read,
+        filter: RuleFilter::new(filter).unwrap(),
+    }
+}
+
 fn read_class(permissions: &Permissions) -> u64 {
     use std::hash::{BuildHasher, Hasher};
     let mut hasher = HashKey::new(1, 2).build_hasher();
@@ -213,7 +227,38 @@ fn read_class(permissions: &Permissions) -> u64 {
     hasher.finish()
 }
 
+fn retained(topics: impl IntoIterator<Item = String>) -> SpaceRetained {
+    let mut retained = SpaceRetained::default();
+    for topic in topics {
+        let message = RetainedMessage {
+            body: bytes::Bytes::from_static(b"x").into(),
+            qos: QoS::AtLeastOnce,
+        };
+        retained.set(&TopicName::new(&topic).unwrap(), message);
+    }
+    retained
+}
+
 proptest! {
+    #[test]
+    fn a_search_of_retained_messages_skips_no_readable_topic(
+        mut client in client(),
+        allows_rest in any::<bool>(),
+        filters in prop::collection::vec(path(&["a", "b", "", "$s", "+", "+"], true), 4),
+    ) {
+        client.roles.extend(allows_rest.then(|| vec![read_rule("allow #")]));
+        let before_slash = ["!", "!/a", "a!", "a!/a", "a/a!", "a/a/a/a"].map(str::to_owned);
+        let (permissions, retained) = (client.permissions(), retained(topics().into_iter().chain(before_slash)));
+        let all = retained.iter().map(|(topic, _)| topic.as_str());
+        let readable = Vec::from_iter(all.filter(|topic| client.naive_allows(RuleAction::Read, topic)));
+        for filter in filters.iter().map(|text| TopicFilter::new(text).ok()).chain([None]) {
+            let search = retained.search(filter.as_ref(), Some(&permissions), None);
+            let found = Vec::from_iter(search.filter_map(|(topic, message)| message.map(|_| topic.as_str())));
+            let expected = readable.iter().filter(|topic| filter.as_ref().is_none_or(|filter| filter.matches(topic)));
+            prop_assert_eq!(found, Vec::from_iter(expected.copied()), "{:?}", filter);
+        }
+    }
+
     #[test]
     fn the_matcher_agrees_with_a_naive_one(client in client()) {
         let permissions = client.permissions();
@@ -249,6 +294,39 @@ proptest! {
                 prop_assert_eq!(one.naive_allows(RuleAction::Read, &topic), other.naive_allows(RuleAction::Read, &topic), "{}", topic);
             }
         }
+    }
+}
+
+#[test]
+fn a_search_of_retained_messages_skips_what_the_rules_exclude() {
+    let retained = retained((0..5_000).map(|n| format!("site/s{}/d{}/state", n % 5, n / 5)));
+    for (rules, filter, expected) in [
+        (&["allow site/+/${clientid}/#"][..], "site/#", 5),
+        (&["allow site/+/${clientid}/#"], "site/+/+/cmd", 0),
+        (
+            &["allow site/${attr.site}/${clientid}/#", "allow all/#"],
+            "#",
+            1,
+        ),
+        (&["deny site/#", "allow #"], "#", 0),
+        (
+            &["allow site/+/${clientid}/#", "deny site/+/#", "allow #"],
+            "site/#",
+            5,
+        ),
+    ] {
+        let client = Client {
+            username: "fleet",
+            client_id: "d500",
+            site: "s3",
+            own: rules.iter().copied().map(read_rule).collect(),
+            roles: Vec::new(),
+        };
+        let (permissions, filter) = (client.permissions(), TopicFilter::new(filter).unwrap());
+        let visits = Vec::from_iter(retained.search(Some(&filter), Some(&permissions), None));
+        let found = visits.iter().filter(|(_, message)| message.is_some());
+        assert_eq!(found.count(), expected, "{rules:?}");
+        assert!(visits.len() <= 20, "{rules:?}: {}", visits.len());
     }
 }
 

@@ -390,6 +390,8 @@ pub enum SessionUpdate {
     /// The message at this position, which no connection has sent, gets this packet identifier, and later ones count on from it.
     /// From feature level 10 on.
     Renumber(u64, PacketId),
+    /// Continues the search for the retained messages of new subscriptions. From feature level 11 on.
+    ScanRetained,
 }
 
 impl Entry {

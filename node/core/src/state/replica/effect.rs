@@ -190,6 +190,12 @@ pub enum Effect {
         conn: ConnId,
         session: SessionNumber,
     },
+    /// A search for retained messages has reached the limit of one command. The node of this connection has to propose
+    /// [`super::SessionUpdate::ScanRetained`].
+    RetainedScanPaused {
+        incarnation: Incarnation,
+        epoch: Epoch,
+    },
     /// A dated claim was accepted.
     Claimed {
         incarnation: Incarnation,

@@ -3,21 +3,14 @@
 use std::sync::Arc;
 
 use crate::{
-    ids::{Incarnation, Principal, SessionKey, SpaceId},
-    protocol::{codec::QoS, topic::TopicFilter},
-    state::{
-        catalog,
-        persistent_sessions::PersistentSubscription,
-        replica::{
-            Claim, Command, Replica, SessionUpdate, StoredWill, apply::COPY_OVERHEAD,
-            presence::TOPIC_HEAD,
-        },
-        retained::SpaceRetained,
+    ids::{Incarnation, SessionKey, SpaceId},
+    limits::RETAINED_MISSES,
+    protocol::codec::QoS,
+    state::replica::{
+        Claim, Command, Replica, SessionUpdate, StoredWill, apply::COPY_OVERHEAD,
+        presence::TOPIC_HEAD,
     },
 };
-
-/// A filter with more retained topics under its prefix is assumed to match all of its space.
-const COUNTED_TOPICS: usize = 2_048;
 
 impl Replica {
     /// An upper bound for the messages, subscriptions, claims and releases among these commands, by the present state.
@@ -72,13 +65,11 @@ impl Replica {
             Command::UpdateSession {
                 epoch,
                 update: SessionUpdate::Subscribe(subscriptions),
-            } => self.owners.owned(incarnation, *epoch).map_or(0, |key| {
-                let retained = self.retained(key.principal.space);
-                subscriptions
-                    .iter()
-                    .map(|one| self.max_retained(&key.principal, &retained, one))
-                    .sum()
-            }),
+            } => self.retained_visits((incarnation, *epoch), subscriptions),
+            Command::UpdateSession {
+                update: SessionUpdate::ScanRetained,
+                ..
+            } => RETAINED_MISSES,
             _ => 0,
         }
     }
@@ -122,39 +113,5 @@ impl Replica {
 
     fn copies_of_will(&self, key: &SessionKey, will: &StoredWill) -> usize {
         self.copies_of_message(&key.principal.space, will.topic.as_str(), will.qos)
-    }
-
-    fn max_retained(
-        &self,
-        principal: &Principal,
-        retained: &SpaceRetained,
-        subscription: &PersistentSubscription,
-    ) -> usize {
-        if subscription.qos == QoS::AtMostOnce {
-            return 0;
-        }
-        let of_filter = |filter: &TopicFilter| match filter.has_wildcard() {
-            true => count_or_all(retained, retained.under(filter.literal_prefix(), None)),
-            false => 1,
-        };
-        let canonical: usize = subscription.canonical.iter().map(of_filter).sum();
-        if subscription.aliased.is_empty() {
-            return canonical;
-        }
-        // Apply also visits the aliases that have no retained message, so each is a step.
-        let aliases = catalog::readable(principal, &subscription.asked, None, &self.catalog);
-        let steps = aliases.flat_map(|(_, prefix)| {
-            let topics = prefix.map(|prefix| retained.under(prefix, None));
-            topics.into_iter().flatten().map(drop).chain([()])
-        });
-        canonical + count_or_all(retained, steps)
-    }
-}
-
-/// See [`COUNTED_TOPICS`].
-fn count_or_all(retained: &SpaceRetained, steps: impl Iterator) -> usize {
-    match steps.take(COUNTED_TOPICS).count() {
-        COUNTED_TOPICS => retained.len().max(COUNTED_TOPICS),
-        count => count,
     }
 }

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::testing::*;
 use crate::{
     ids::{Epoch, Incarnation, LogPosition},
+    limits::{BATCH_COMMANDS, RETAINED_COPIES, RETAINED_MISSES},
     protocol::{
         codec::{PacketId, QoS},
         topic::{TopicFilter, TopicName},
@@ -322,6 +323,85 @@ fn retained_messages_that_do_not_fit_follow_with_their_newest_values() {
     copies.sort();
     assert_eq!(copies, topics);
     assert_eq!(log.replica.persistent_sessions().counts().dropped, 0);
+}
+
+/// Retains `y/N/state` for so many names, and then `y/last/config`.
+fn retain_names(log: &mut Log, one: Incarnation, publisher: Epoch, names: usize) {
+    let topics = (0..names).map(|n| format!("y/{n}/state"));
+    let topics = topics.chain(["y/last/config".to_owned()]);
+    let commands = Vec::from_iter(topics.map(|topic| store(publisher, &topic, b"v")));
+    for batch in commands.chunks(BATCH_COMMANDS) {
+        log.run(one, batch.to_vec());
+    }
+}
+
+fn is_scan_paused(effects: &[Effect], incarnation: Incarnation, epoch: Epoch) -> bool {
+    effects.contains(&Effect::RetainedScanPaused { incarnation, epoch })
+}
+
+#[test]
+fn a_scan_that_finds_nothing_continues_in_steps_after_a_failover_and_a_snapshot() {
+    let (mut log, one, epoch, publisher) = with_subscriber();
+    log.raise_to(one, FeatureLevel::RELEASE_0_7);
+    retain_names(&mut log, one, publisher, RETAINED_MISSES);
+    // All filters of a command share its limit.
+    let filters = ["y/+/a", "y/+/b", "y/+/c", "y/+/config"];
+    let update = SessionUpdate::Subscribe(
+        filters
+            .map(|text| subscription(text, QoS::AtLeastOnce))
+            .into(),
+    );
+    let (effects, _) = log.one(one, Command::UpdateSession { epoch, update });
+    assert!(is_scan_paused(&effects, one, epoch));
+    assert_eq!(queue(&log.replica, "s"), []);
+
+    let two = log.up(2, 1);
+    log.one(two, end(1, one));
+    log.one(two, Command::Sweep { incarnation: one });
+    log.replica = Replica::read_snapshot(&log.replica.write_snapshot()).unwrap();
+    let (mut effects, epoch) = log.claim(two, claim_persistent("s", 3));
+    let mut steps = 0;
+    while is_scan_paused(&effects, two, epoch) {
+        steps += 1;
+        assert!(steps <= filters.len(), "the scan does not advance");
+        let update = SessionUpdate::ScanRetained;
+        (effects, _) = log.one(two, Command::UpdateSession { epoch, update });
+    }
+    assert!(steps >= filters.len() - 1, "{steps}");
+    assert_eq!(
+        queue(&log.replica, "s"),
+        [("y/last/config".to_owned(), true)]
+    );
+    assert!(log.replica.has_settled_subscriptions((two, epoch), &[]));
+}
+
+#[test]
+fn a_subscribe_copies_all_retained_messages_at_once_only_below_level_11() {
+    let names = RETAINED_COPIES.max(RETAINED_MISSES) * 2;
+    for level in [FeatureLevel::RELEASE_0_6, FeatureLevel::RELEASE_0_7] {
+        let (mut log, one) = Log::start();
+        log.raise_to(one, level);
+        let (_, publisher) = log.claim(one, claim("p", 1, None));
+        retain_names(&mut log, one, publisher, names);
+        for (filter, matches) in [("y/+/config", 1), ("y/+/state", names)] {
+            let limits = SessionLimits {
+                messages: 100_000,
+                bytes: 1 << 30,
+                space_bytes: 1 << 30,
+                ..TERMS
+            };
+            let mut subscriber = claim(filter, 2, None);
+            subscriber.session = Some(limits).into();
+            let (_, epoch) = log.claim(one, subscriber);
+            let (effects, _) = log.one(one, subscribe(epoch, filter, QoS::AtLeastOnce));
+            let is_copy = |effect: &&Effect| matches!(effect, Effect::MessageQueued(_));
+            let copies = effects.iter().filter(is_copy).count();
+            match level {
+                FeatureLevel::RELEASE_0_6 => assert_eq!(copies, matches, "{filter}"),
+                _ => assert!(copies <= matches / 2, "{filter}: {copies}"),
+            }
+        }
+    }
 }
 
 #[test]

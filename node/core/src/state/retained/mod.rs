@@ -7,7 +7,9 @@ mod all_spaces;
 mod retained_limits;
 mod space_retained;
 
+mod search;
+
 pub(crate) use all_spaces::RetainedStore;
 pub use retained_limits::RetainedLimits;
-pub(crate) use space_retained::Step;
+pub(crate) use search::visit_cost;
 pub use space_retained::{RetainedMatches, RetainedMessage, SpaceRetained};

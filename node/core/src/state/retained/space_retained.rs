@@ -35,7 +35,7 @@ impl RetainedMessage {
 /// The retained messages of one space; a clone is O(1).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpaceRetained {
-    messages: OrdMap<TopicName, RetainedMessage>,
+    pub(super) messages: OrdMap<TopicName, RetainedMessage>,
     /// Of all topics and payloads.
     bytes: usize,
 }
@@ -91,7 +91,7 @@ impl SpaceRetained {
     }
 
     /// The messages whose topics begin with `prefix`, in order, after the topic `after`.
-    pub fn under<'a, 'p>(
+    pub(crate) fn under<'a, 'p>(
         &'a self,
         prefix: &'p str,
         after: Option<&str>,
@@ -127,18 +127,8 @@ impl SpaceRetained {
 /// The values that a filter matches, as of one index; read piece by piece while the client drains.
 #[derive(Clone, Debug)]
 pub struct RetainedMatches {
-    values: SpaceRetained,
-    filter: TopicFilter,
-}
-
-/// What a bounded step through a view came to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step<'a> {
-    /// The next matching value.
-    Found(&'a TopicName, &'a RetainedMessage),
-    /// No match up to this topic; go on after it.
-    Later(&'a TopicName),
-    End,
+    pub(crate) values: SpaceRetained,
+    pub(crate) filter: TopicFilter,
 }
 
 impl RetainedMatches {
@@ -154,72 +144,6 @@ impl RetainedMatches {
     /// Whether the space has no retained message at all.
     pub(crate) fn is_space_empty(&self) -> bool {
         self.values.messages.is_empty()
-    }
-
-    /// The first matching value after `topic`, or the first of all. Costs the values between that share
-    /// the filter's text before its first wildcard.
-    pub(crate) fn next_after(
-        &self,
-        topic: Option<&TopicName>,
-    ) -> Option<(&TopicName, &RetainedMessage)> {
-        match self.step_after(topic, usize::MAX) {
-            Step::Found(name, value) => Some((name, value)),
-            Step::Later(_) | Step::End => None,
-        }
-    }
-
-    /// As [`RetainedMatches::next_after`], but looks at `budget` values at most, and at one at least.
-    pub(crate) fn step_after(&self, topic: Option<&TopicName>, budget: usize) -> Step<'_> {
-        use std::ops::Bound::{Excluded, Included, Unbounded};
-
-        let filter = self.filter.as_str();
-        let (prefix, wildcard) = filter.split_at(filter.find(['+', '#']).unwrap_or(filter.len()));
-        // what the filter matches outside the range of its prefix's children: itself, or the parent of
-        // `parent/#` [MQTT-4.7.1-2]; both sort before everything else that it matches
-        let single = if wildcard == "#" {
-            prefix.strip_suffix('/')
-        } else {
-            Some(prefix)
-        };
-        if let Some(single) = single
-            && topic.is_none_or(|topic| topic.as_str() < single)
-            && let Some((name, value)) = self.values.messages.get_key_value(single)
-            && self.filter.matches(single)
-        {
-            return Step::Found(name, value);
-        }
-        if wildcard.is_empty() {
-            return Step::End;
-        }
-        let start = match topic {
-            Some(topic) if topic.as_str() >= prefix => Excluded(topic.as_str()),
-            _ => Included(prefix),
-        };
-        let range = self.values.messages.range::<_, str>((start, Unbounded));
-        let mut left = budget.max(1);
-        for (name, value) in range.take_while(|(name, _)| name.as_str().starts_with(prefix)) {
-            if self.filter.matches(name.as_str()) {
-                return Step::Found(name, value);
-            }
-            left -= 1;
-            if left == 0 {
-                return Step::Later(name);
-            }
-        }
-        Step::End
-    }
-}
-
-impl RetainedMatches {
-    /// The first value after `topic` whose topic begins with `prefix`, whether the filter matches it or not.
-    pub(crate) fn next_under(
-        &self,
-        prefix: &str,
-        topic: Option<&TopicName>,
-    ) -> Option<(&TopicName, &RetainedMessage)> {
-        self.values
-            .under(prefix, topic.map(TopicName::as_str))
-            .next()
     }
 }
 
@@ -249,13 +173,9 @@ mod tests {
     }
 
     fn read(view: &RetainedMatches) -> Vec<&str> {
-        let mut found = Vec::new();
-        let mut last = None;
-        while let Some((name, _)) = view.next_after(last) {
-            found.push(name.as_str());
-            last = Some(name);
-        }
-        found
+        let search = view.values.search(Some(&view.filter), None, None);
+        let found = search.filter_map(|(name, value)| value.map(|_| name.as_str()));
+        found.collect()
     }
 
     fn matching(topics: &[&str], filter: &str) -> Vec<String> {
@@ -283,36 +203,6 @@ mod tests {
         assert_eq!(matching(&topics, "c/#"), [""; 0]);
         assert_eq!(matching(&topics, "#").len(), topics.len());
         assert_eq!(matching(&[], "#"), [""; 0]);
-    }
-
-    #[test]
-    fn a_step_looks_at_no_more_than_its_budget() {
-        let view = RetainedMatches::new(
-            values(&["a/x", "b/x", "c/y", "d/y"]),
-            TopicFilter::new("+/y").unwrap(),
-        );
-        let Step::Later(name) = view.step_after(None, 1) else {
-            panic!("the first is no match")
-        };
-        assert_eq!(name.as_str(), "a/x");
-        let Step::Found(name, _) = view.step_after(Some(name), 2) else {
-            panic!("it is the second")
-        };
-        assert_eq!(name.as_str(), "c/y");
-        assert_eq!(view.step_after(Some(&topic("d/y")), 1), Step::End);
-    }
-
-    #[test]
-    fn a_view_goes_on_after_a_topic_that_it_does_not_hold() {
-        let view = RetainedMatches::new(values(&["m/a", "m/c"]), TopicFilter::new("m/+").unwrap());
-        let after = |text| {
-            view.next_after(Some(&topic(text)))
-                .map(|(name, _)| name.as_str())
-        };
-        assert_eq!(after("a"), Some("m/a"));
-        assert_eq!(after("m/b"), Some("m/c"));
-        assert_eq!(after("m/c"), None);
-        assert_eq!(after("z"), None);
     }
 
     #[test]

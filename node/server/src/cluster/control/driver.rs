@@ -332,10 +332,14 @@ impl Driver {
             let now = clock::now();
             self.control.handle_tick(now);
             if now >= self.measure_at {
+                let interval = MEASURE_EVERY + now.since(self.measure_at);
                 self.measure_at = now + MEASURE_EVERY;
                 metrics::record(self.control.state(), &mut self.left_queues);
                 let is_log_slow = self.control.take_slow_log();
-                if self.control.is_overloaded() {
+                // Commands also wait for a slow disk or a missing leader, but then apply is mostly idle.
+                let is_apply_busy = overload::take_apply_time() >= interval / 2;
+                let is_apply_behind = self.control.take_long_wait() && is_apply_busy;
+                if self.control.is_overloaded() || is_apply_behind {
                     overload::note(overload::Cause::Apply);
                 } else if is_log_slow {
                     overload::note(overload::Cause::Log);

@@ -38,7 +38,10 @@ use super::{
 };
 use crate::{
     cluster::raft::types::Raft,
-    runtime::tasks::{block_in_place, blocking, clock},
+    runtime::{
+        overload,
+        tasks::{block_in_place, blocking, clock},
+    },
     storage::{
         queued_messages::ContentCache,
         raft_log::{self, ByteCount, Snapshot, Snapshots},
@@ -509,6 +512,9 @@ impl Machine {
             run.responders.extend(responder);
             let took = preparation + clock::nanos().saturating_sub(start);
             self.replay_cost.add(took);
+            if self.group == GROUP {
+                overload::add_apply_time(took);
+            }
             self.since_yield += Duration::from_nanos(took);
             if run.applied.len() >= RUN_ENTRIES || self.since_yield >= RUN_TIME {
                 self.hand_over(run).await?;

@@ -34,6 +34,7 @@ mod publish;
 mod publish_to_spools;
 mod queues;
 mod retained_copies;
+mod retained_scan;
 mod sessions;
 mod spools;
 mod stored_positions;

@@ -4,6 +4,7 @@
 
 use crate::{
     ids::{Actor, ConnId, Epoch, Incarnation, LogPosition, SessionKey, SpaceId},
+    limits::RETAINED_MISSES,
     protocol::{body::Body, codec::QoS, topic::TopicName},
     state::{
         catalog::{self, DeviceTopic, TopicForm},
@@ -92,6 +93,10 @@ impl Replica {
             SessionUpdate::ReleasePacketId(id) => self.persistent_sessions.release(number, *id),
             SessionUpdate::Renumber(position, id) => {
                 self.persistent_sessions.renumber(number, *position, *id);
+                self.add_queue_effect(number, step.effects);
+            }
+            SessionUpdate::ScanRetained => {
+                self.run_retained_scans(step, number, false, RETAINED_MISSES);
                 self.add_queue_effect(number, step.effects);
             }
             SessionUpdate::Forget(positions) => {

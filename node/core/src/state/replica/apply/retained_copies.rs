@@ -2,28 +2,38 @@
 //!
 //! If they do not fit at once, they follow as the client acknowledges. Each copy is of the value at that time, so the newest one
 //! comes last. Before feature level 10, a subscription whose copies do not fit is refused.
+//!
+//! From level 11 on, a command copies and visits a bounded number of topics. A scan that reaches that limit may have queued nothing
+//! that the client could acknowledge, so the connection's node proposes further steps. The scan of an offline session waits for
+//! its next claim.
 
-use std::sync::Arc;
+use std::{ops::ControlFlow, sync::Arc};
 
 use crate::{
+    limits::{RETAINED_COPIES, RETAINED_MISSES, RETAINED_MISSES_PER_ACK},
     protocol::{
         codec::{QoS, RetainHandling},
-        topic::{TopicFilter, TopicName},
+        topic::TopicFilter,
     },
     state::{
-        catalog::{self, RuleAction, TopicForm},
+        catalog::TopicForm,
         persistent_sessions::{
             Content, PersistentSubscription, QueueEntry, RetainedScan, SessionNumber,
         },
-        replica::{Effect, FeatureLevel, Replica, apply::CommandContext},
-        retained::{RetainedMatches, RetainedMessage},
+        replica::{
+            Effect, FeatureLevel, Replica,
+            apply::{
+                CommandContext,
+                retained_scan::{RetainedMatch, ScanStop},
+            },
+        },
     },
 };
 
 pub(super) struct RetainedPlan {
     /// The filters that get retained messages.
     asked: Vec<TopicFilter>,
-    /// `None` if they do not fit at once.
+    /// `None` if they do not fit at once, or one command cannot find them all.
     copies: Option<Vec<RetainedCopy>>,
 }
 
@@ -34,6 +44,18 @@ struct RetainedCopy {
 }
 
 impl RetainedCopy {
+    fn of(found: &RetainedMatch<'_>) -> Self {
+        let content = Content {
+            topic: found.topic.clone(),
+            body: found.message.body.clone(),
+        };
+        Self {
+            content,
+            qos: found.qos,
+            form: found.form,
+        }
+    }
+
     /// As the queue counts them.
     fn bytes(&self) -> u64 {
         self.content.bytes() as u64 + 64
@@ -71,14 +93,17 @@ impl Replica {
         let free = sessions.queue(number).map_or(0, |queue| {
             queue.limits.messages.saturating_sub(queue.messages) / share
         });
+        let max_copies = (free as usize).min(self.scan_limit(RETAINED_COPIES));
         let (mut copies, mut bytes) = (Vec::new(), 0);
-        let is_complete = wanted.iter().all(|(_, subscription)| {
-            let mut scan = RetainedScan::new(subscription.asked.clone());
-            self.scan_retained(number, subscription, (&mut scan, false), &mut |copy| {
-                bytes += copy.bytes();
-                copies.push(copy);
-                copies.len() <= free as usize
-            })
+        let mut take = |found: RetainedMatch<'_>| {
+            let copy = RetainedCopy::of(&found);
+            bytes += copy.bytes();
+            copies.push(copy);
+            copies.len() <= max_copies
+        };
+        let scanner = self.scanner(number, self.scan_limit(RETAINED_MISSES));
+        let is_complete = scanner.is_none_or(|scanner| {
+            (scanner.scan_all(wanted.iter().map(|(_, one)| *one), &mut take)).is_continue()
         });
         let fits = is_complete
             && (copies.is_empty() || sessions.has_room(number, bytes * u64::from(share), 1));
@@ -107,23 +132,38 @@ impl Replica {
         }
     }
 
-    /// Fills the send window with waiting copies, within half of the queue's bytes. One more copy follows each acknowledgement,
-    /// so that live traffic cannot starve them. None fills the queue, which would close its connection.
+    /// Continues the scans of a session within another command, such as an acknowledgement or a claim.
     pub(super) fn continue_retained_copies(
         &mut self,
         step: &mut CommandContext<'_>,
         number: SessionNumber,
         is_acknowledged: bool,
     ) {
-        let sessions = &self.persistent_sessions;
-        if sessions.retained_scans(number).is_empty() {
-            return;
+        if !self.persistent_sessions.retained_scans(number).is_empty() {
+            self.run_retained_scans(step, number, is_acknowledged, RETAINED_MISSES_PER_ACK);
         }
+    }
+
+    /// Fills the send window with waiting copies, within half of the queue's bytes. One more copy follows each acknowledgement,
+    /// so that live traffic cannot starve them. None fills the queue, which would close its connection.
+    pub(super) fn run_retained_scans(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        number: SessionNumber,
+        is_acknowledged: bool,
+        max_misses: usize,
+    ) {
+        let sessions = &self.persistent_sessions;
+        let Some(mut scanner) = self.scanner(number, self.scan_limit(max_misses)) else {
+            return;
+        };
+        scanner.is_deferred = true;
         let Some((session, queue)) = sessions.get(number).zip(sessions.queue(number)) else {
             return;
         };
         let (mut copies, mut bytes) = (Vec::new(), 0);
-        let mut take = |copy: RetainedCopy| {
+        let mut take = |found: RetainedMatch<'_>| {
+            let copy = RetainedCopy::of(&found);
             let messages = queue.messages as usize + copies.len();
             bytes += copy.bytes();
             let is_wanted = is_acknowledged && copies.is_empty()
@@ -144,9 +184,17 @@ impl Replica {
                 .iter()
                 .find(|one| one.asked == scan.asked);
             let subscription = subscription.filter(|one| one.qos != QoS::AtMostOnce);
-            if subscription
-                .is_some_and(|one| !self.scan_retained(number, one, (&mut scan, true), &mut take))
+            if let Some(ControlFlow::Break(stop)) =
+                subscription.map(|one| scanner.scan(one, &mut scan, &mut take))
             {
+                if stop == ScanStop::BudgetSpent
+                    && let Some(owner) = self.owners.get(&session.key)
+                {
+                    step.effects.push(Effect::RetainedScanPaused {
+                        incarnation: owner.incarnation,
+                        epoch: owner.epoch,
+                    });
+                }
                 current = Some(scan);
                 break;
             }
@@ -181,84 +229,11 @@ impl Replica {
         }
     }
 
-    /// Offers the retained messages that a subscription may read to `take`, under the names by which it asked. Returns `false`
-    /// if `take` declines one, at which `scan` then continues.
-    fn scan_retained(
-        &self,
-        number: SessionNumber,
-        subscription: &PersistentSubscription,
-        (scan, is_deferred): (&mut RetainedScan, bool),
-        take: &mut dyn FnMut(RetainedCopy) -> bool,
-    ) -> bool {
-        let Some(session) = self.persistent_sessions.get(number) else {
-            return true;
-        };
-        let (principal, asked) = (session.key.principal, &subscription.asked);
-        let filters = subscription.canonical.iter().chain(&subscription.aliased);
-        let permissions = self
-            .at_level(self.permissions(&session.key))
-            .filter(|rules| !rules.reads_all(filters));
-        let is_copied = |topic: &TopicName| {
-            !(is_deferred && self.persistent_sessions.has_queued_live(number, topic))
-                && (permissions.as_ref())
-                    .is_none_or(|rules| rules.allows(RuleAction::Read, topic.as_str()))
-        };
-        let copy = |topic, value: &RetainedMessage, form| RetainedCopy {
-            content: Content {
-                topic,
-                body: value.body.clone(),
-            },
-            qos: value.qos.min(subscription.qos),
-            form,
-        };
-        let view = |filter: &TopicFilter| {
-            RetainedMatches::new(self.retained.of_space(principal.space), filter.clone())
-        };
-
-        while let Some(filter) = subscription.canonical.get(scan.filters) {
-            let (view, start) = (view(filter), scan.topic.take());
-            let mut last = start.as_ref().map(|(_, topic)| topic);
-            while let Some((topic, value)) = view.next_after(last) {
-                let is_hidden = subscription.form == TopicForm::Plain
-                    && catalog::is_plain_name_taken(
-                        &principal.space,
-                        topic.as_str(),
-                        &self.catalog,
-                    );
-                if !is_hidden
-                    && is_copied(topic)
-                    && !take(copy(topic.clone(), value, subscription.form))
-                {
-                    scan.topic = last.map(|topic| (None, topic.clone()));
-                    return false;
-                }
-                last = Some(topic);
-            }
-            scan.filters += 1;
+    /// Earlier levels have no limits on the work of a scan.
+    fn scan_limit(&self, limit: usize) -> usize {
+        match self.level >= FeatureLevel::RELEASE_0_7 {
+            true => limit,
+            false => usize::MAX,
         }
-        if subscription.aliased.is_empty() {
-            return true;
-        }
-        let (view, done) = (view(asked), scan.alias.clone());
-        let aliases = catalog::readable(&principal, asked, done.as_deref(), &self.catalog);
-        for (alias, prefix) in aliases.filter_map(|(alias, prefix)| Some((alias, prefix?))) {
-            let start = scan
-                .topic
-                .take_if(|(within, _)| within.as_ref() == Some(alias));
-            let mut last = start.as_ref().map(|(_, topic)| topic);
-            while let Some((topic, value)) = view.next_under(prefix, last) {
-                let name = catalog::name_of(&principal, asked, alias, prefix, topic)
-                    .filter(|_| is_copied(topic));
-                if let Some(Ok(name)) = name.map(|parts| TopicName::new(&parts.concat()))
-                    && !take(copy(name, value, TopicForm::Alias))
-                {
-                    scan.topic = last.map(|topic| (Some(Arc::clone(alias)), topic.clone()));
-                    return false;
-                }
-                last = Some(topic);
-            }
-            scan.alias = Some(Arc::clone(alias));
-        }
-        true
     }
 }
