@@ -1,10 +1,12 @@
 """Rules on three nodes. Every check follows the API's response at once, on other nodes than the one that was asked."""
 
+import os
 import signal
 
 import pytest
 from support import admin, packets
 from support.client5 import Code
+from support.cluster import Cluster
 from support.packets import PUBACK, PUBCOMP, PUBREL, Will
 from support.polling import until
 from support.spaces import Space, unique
@@ -91,6 +93,36 @@ def test_a_change_applies_to_live_subscriptions(broker, clean):
         publisher.publish("end", marker)
         for reader in readers:
             assert [message.topic for message in reader.receive_until(marker)] == [*expected, "end"]
+
+
+def many_rules(*last):
+    return rules(*(f"allow read other/{number}" for number in range(990)), *last)
+
+
+def test_a_change_that_takes_several_steps_is_complete_when_the_api_responds(broker):
+    broker.cli("role", "set", "r", *many_rules("allow read #"))
+    user, publisher = broker.user("u", "--role", "r"), broker.client(broker.own)
+    subscribers = [broker.client(user) for _ in range(40)]
+    for subscriber in subscribers:
+        assert subscriber.subscribe("a", "b", "c", "end") == [1] * 4
+    broker.cli("role", "set", "r", *many_rules("allow read end"))
+    for topic in "a", "end":
+        publisher.publish(topic, topic)
+    for subscriber in subscribers:
+        assert [one.topic for one in subscriber.receive_until("end")] == ["end"]
+
+
+def test_a_shard_serves_other_clients_during_a_subscribe_with_many_filters():
+    with Cluster(1, environment=os.environ | {"MAINSTAY_NODE_SHARDS": "1"}) as cluster, Space(cluster) as broker:
+        subscriber, publisher = broker.client(broker.user("u", *many_rules("allow read t"))), broker.client(broker.own)
+        assert subscriber.subscribe("t") == [1]
+        # The node then finds both packets in one round, the SUBSCRIBE first.
+        cluster.signal(0, signal.SIGSTOP)
+        subscriber.send(packets.subscribe(9, *((f"denied/{number}", 1) for number in range(1_000))))
+        publisher.publish("t", "meanwhile", qos=0)
+        cluster.signal(0, signal.SIGCONT)
+        assert subscriber.expect_id(packets.SUBACK, 9) == b"\x80" * 1_000
+        assert [one.payload for one in subscriber.inbox] == [b"meanwhile"]
 
 
 def test_a_change_applies_to_a_live_publisher(broker):

@@ -4,9 +4,11 @@ import contextlib
 import json
 import os
 import time
+from datetime import datetime
 
 import pytest
 from integration import WAIT
+from replays import add_stream
 from servers.postgres import Postgres
 from servers.webhook import Webhook
 from source import PASSWORD, Broker, Source, unique
@@ -99,6 +101,24 @@ def test_a_result_keeps_the_key_publisher_and_time_of_its_original(cluster, brok
     until("the result arrives", lambda: len(hook.received()) == 2, WAIT)
     original, result = (json.loads(one.payload) for one in hook.received())
     assert original[:3] == ["old", "pump", "anna"] and result == ["new", *original[1:]]
+
+
+def test_a_reader_from_a_time_skips_an_older_result_that_was_stored_after_a_newer_message(cluster, broker):
+    stream = add_stream(broker, mqttTopics=["new"])
+    rename = create(broker, '.topic = "new"', REPUBLISH, "old")
+    rename.cli("pause")
+    broker.publish("old", [b"older"])
+    # Times have whole milliseconds.
+    time.sleep(0.05)
+    broker.publish("new", [b"newer"])
+    rename.cli("resume")
+    rename.wait_drained()
+    newer, older = (one["message"]["time"] for one in cluster.apis[0].get(f"{stream}/messages")["messages"])
+    assert datetime.fromisoformat(older) < datetime.fromisoformat(newer)
+    reader = broker.client()
+    assert reader.subscribe(f"$stream/history@{newer}") == [1]
+    broker.publish("new", [b"live"])
+    assert [one.payload for one in reader.receive_until(b"live")] == [b"newer", b"live"]
 
 
 def test_republishing_gets_the_whole_of_a_rate_limit():

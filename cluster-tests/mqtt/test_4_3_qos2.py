@@ -6,6 +6,8 @@ from support import packets
 from support.packets import PUBACK, PUBCOMP, PUBREC, PUBREL, SUBACK, number
 
 WITH_2 = [(2, 2), (2, 1), (2, 0), (1, 2), (0, 2)]
+# QoS 2 messages without a PUBCOMP that a client gets by default.
+WINDOW = 20
 
 
 def test_a_subscription_is_granted_qos_2(case):
@@ -151,7 +153,7 @@ def test_pubrecs_keep_the_order_of_their_publishes(case):
 
 def test_pubrels_keep_the_order_of_their_pubrecs(case):
     """[MQTT-4.6.0-4]"""
-    subscriber, publisher, count = case.subscriber(case.topic(), qos=2), case.client(far=True), 50
+    subscriber, publisher, count = case.subscriber(case.topic(), qos=2), case.client(far=True), WINDOW
     for _ in range(count):
         publisher.publish(case.topic(), b"m", 2)
     ids = [subscriber.take_message().packet_id for _ in range(count)]
@@ -172,6 +174,51 @@ def test_messages_keep_their_order(case, far):
     for at in range(count):
         publisher.expect_id(PUBCOMP, at + 1)
     assert [int(m.payload) for m in case.heard(subscriber, publisher)] == list(range(count))
+
+
+def take_window(subscriber, count):
+    messages = [subscriber.take_message() for _ in range(count)]
+    subscriber.expect_quiet()
+    return messages
+
+
+@pytest.mark.parametrize("path", ["live", "retained", "queued", "resent", "device"])
+def test_a_client_gets_20_messages_until_it_completes_one(case, path):
+    """A client of this version cannot state the size of its table of packet IDs. Mosquitto has the same default."""
+    login = case.device() if path == "device" else None
+    publisher = case.client(far=True, login=login and case.account("registry"))
+    prefix, name = f"$devices/{login.user}/commands" if login else case.topic(), case.id()
+    fields = {"login": login, "clean": path not in ("queued", "resent")}
+    subscriber = case.client(name, **fields)
+    if path != "retained":
+        assert subscriber.subscribe(f"{prefix}/#", qos=2) == [2]
+    for at in range(WINDOW + 2):
+        publisher.publish(f"{prefix}/{at}", b"m", 2, retain=path == "retained")
+    if path == "retained":
+        assert subscriber.subscribe(f"{prefix}/#", qos=2) == [2]
+    if path == "resent":
+        subscriber.take_message()
+        subscriber = case.client(name, far=True, **fields)
+    first = take_window(subscriber, WINDOW)[0]
+    subscriber.send(packets.answer(PUBREC, first.packet_id))
+    subscriber.expect_id(PUBREL, first.packet_id)
+    subscriber.expect_quiet()
+    subscriber.send(packets.answer(PUBCOMP, first.packet_id))
+    take_window(subscriber, 1)
+    for at in range(WINDOW + 2 if path == "retained" else 0):
+        publisher.publish(f"{prefix}/{at}", retain=True)
+
+
+@pytest.mark.own_cluster("one", limits_send_window=1_024)
+def test_an_explicit_send_window_lifts_that_limit_for_back_ends_only(case):
+    device, registry = case.account("device"), case.account("registry")
+    for receiver, sender, kind, count in (registry, device, "events", WINDOW + 5), (device, registry, "commands", WINDOW):
+        topic = f"$devices/{device.user}/{kind}"
+        subscriber, publisher = case.client(login=receiver), case.client(login=sender)
+        assert subscriber.subscribe(topic, qos=2) == [2]
+        for _ in range(WINDOW + 5):
+            publisher.publish(topic, b"m", 2)
+        take_window(subscriber, count)
 
 
 def test_an_identifier_is_in_use_until_pubcomp(case):

@@ -1,6 +1,7 @@
 """A reader goes as fast as its client, and delays no live message of its connection."""
 
 import contextlib
+import queue
 import time
 
 import pytest
@@ -19,6 +20,8 @@ RATE, OTHER_RATES = 200, [50, 500]
 TO_READ = MESSAGES if LONG else 15 * RATE
 ALARM_SECONDS, ALARM_INTERVAL = 2, 0.15
 FILTER = "$stream/history@earliest"
+# The send window, and what history may take of it on a connection with live subscriptions.
+SEND_WINDOW, HISTORY_SHARE = 1_024, 960
 
 
 class SteadyReader:
@@ -51,6 +54,92 @@ class SteadyReader:
         self.client.on_message = None
         self.client.disconnect()
         self.client.loop_stop()
+
+
+class BatchReader:
+    """Paho with manual acknowledgements, which acknowledges all that it has every `period` seconds. `batches` are the counts."""
+
+    def __init__(self, space, period, *filters):
+        self.period, self.unacknowledged, self.batches, self.delays, self.is_subscribed = period, queue.Queue(), [], [], False
+        self.client = paho.Client(CallbackAPIVersion.VERSION2, manual_ack=True)
+        self.client.username_pw_set(*space.own)
+        self.client.on_connect = lambda *_: self.client.subscribe([(one, 1) for one in filters])
+        self.client.on_subscribe, self.client.on_message = lambda *_: setattr(self, "is_subscribed", True), self.handle
+        host, port = space.cluster.nodes[0]["mqtt"].rsplit(":", 1)
+        self.client.connect(host, int(port))
+        self.client.loop_start()
+        until("the reader has subscribed", lambda: self.is_subscribed, WAIT)
+        self.due = time.monotonic() + period
+
+    def handle(self, _client, _data, message):
+        if message.topic == "alarms":
+            self.delays.append(time.monotonic() - float(message.payload))
+        self.unacknowledged.put(message)
+
+    def acknowledge_if_due(self):
+        if time.monotonic() >= self.due:
+            messages = [self.unacknowledged.get() for _ in range(self.unacknowledged.qsize())]
+            for message in messages:
+                self.client.ack(message.mid, message.qos)
+            self.batches.append(sum(message.topic != "alarms" for message in messages))
+            self.due += self.period
+
+    def close(self):
+        self.client.disconnect()
+        self.client.loop_stop()
+
+
+@pytest.mark.background
+def test_a_reader_that_acknowledges_once_a_second_gets_its_send_window_and_leaves_room_for_alarms():
+    with Cluster(1) as cluster, Space(cluster) as broker, contextlib.ExitStack() as stack:
+        History(broker, "t")
+        pour(broker, "t", numbered(8_000))
+        alone, alarmed = (stack.enter_context(contextlib.closing(BatchReader(broker, 1, *filters)))
+                          for filters in (["$stream/history@resume:a"], ["$stream/history@resume:b", "alarms"]))
+
+        def fills(reader, count):
+            reader.acknowledge_if_due()
+            if reader.unacknowledged.qsize() >= count:
+                reader.due = float("inf")
+            # The limit also grows in silence, so a reader keeps its rhythm until it has the whole count.
+            return reader.due == float("inf")
+
+        until(lambda: f"the windows fill: {alone.batches}, {alarmed.batches}",
+              lambda: fills(alone, SEND_WINDOW) & fills(alarmed, HISTORY_SHARE), 30)
+        broker.client(broker.own).publish("alarms", str(time.monotonic()))
+        until("the alarm arrives without an acknowledgement", lambda: alarmed.delays, WAIT)
+
+
+@pytest.mark.long
+def test_readers_that_acknowledge_on_a_timer_keep_up_like_live_subscribers_and_get_alarms_in_time():
+    seconds, periods = 30, [0.5, 1, 2, 3]
+    with Cluster(1) as cluster, Space(cluster) as broker, contextlib.ExitStack() as stack:
+        def start(period, topic_filter):
+            return stack.enter_context(contextlib.closing(BatchReader(broker, period, topic_filter, "alarms")))
+
+        History(broker, "t")
+        pairs = [(start(period, f"$stream/history@resume:r{at}"), start(period, "t")) for at, period in enumerate(periods)]
+        publisher, begun, sent, alarms = broker.client(broker.own), time.monotonic(), 0, 0
+        while (elapsed := time.monotonic() - begun) < seconds + ALARM_SECONDS:
+            while sent < min(elapsed, seconds) * RATE:
+                sent += 1
+                publisher.publish("t", bytes(SIZE), wait=False)
+            if alarms < min(elapsed, seconds) / ALARM_INTERVAL:
+                alarms += 1
+                publisher.publish("alarms", str(time.monotonic()))
+            for reader in (one for pair in pairs for one in pair):
+                reader.acknowledge_if_due()
+            time.sleep(0.005)
+        received = []
+        for reader, live in pairs:
+            for one in reader, live:
+                one.due = 0
+                one.acknowledge_if_due()
+            received.append(sum(reader.batches))
+            print(f"every {reader.period} s: {sum(reader.batches):,} of {sent:,} (live: {sum(live.batches):,}); "
+                  f"the longest delay of {len(reader.delays)} alarms: {max(reader.delays):.2f} s")
+        assert received == [sent] * len(periods)
+        assert all(len(reader.delays) == alarms and max(reader.delays) <= ALARM_SECONDS for reader, _ in pairs)
 
 
 @pytest.mark.background

@@ -69,6 +69,20 @@ def test_last_starts_so_many_messages_before_the_end_whatever_the_filter(broker)
     assert payloads(old.receive(2)) == [b"5", b"live"]
 
 
+def test_without_a_filter_a_reader_gets_the_dollar_topics_that_it_may_read(broker):
+    history = History(broker, mqttTopics=["#", "$aws/#"])
+    anna = broker.user("anna", "--rule", "allow all #", "--rule", "allow all $aws/#")
+    shadow = broker.user("shadow", "--rule", "allow read $aws/things/a/#")
+    topics = ["$aws/things/a/shadow/update", "$aws/things/b/shadow/update", "t"]
+    for topic in topics:
+        publish(broker, topic, ["x"], anna)
+    for login, expected in (anna, topics), (shadow, topics[:1]), (broker.own, topics[2:]):
+        reader = history.reader("earliest", login=login)
+        for topic in expected:
+            assert reader.message().topic == topic
+        reader.expect_quiet()
+
+
 def test_no_local_skips_the_own_messages_but_not_those_of_another_login_with_the_client_id(broker):
     History(broker)
     for name in "other", "own":

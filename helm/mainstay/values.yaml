@@ -244,7 +244,7 @@ config:
     max_connections: 100000
     # -- Maximum payload size in bytes, at most 16777216. Above 4194304, raise `session_queue_bytes` too (default: 262144 in registries, 1048576 in brokers)
     max_payload_bytes: null
-    # -- Maximum number of unacknowledged messages sent to a client that logs in as a registry or broker, at most 16384 (default: 1024)
+    # -- Maximum number of unacknowledged messages sent to a client that logs in as a registry or broker, at most 16384 (default: 1024, of which 20 at QoS 2 before MQTT 5)
     send_window: null
     # -- Maximum keep-alive of MQTT 5 clients in seconds (default: 0, no limit)
     max_keep_alive_seconds: null
