@@ -192,10 +192,14 @@ impl Node {
         }
         // Who was closed by the drain is to be found in the log.
         self.log.flush().await;
-        self.tasks.stop().cancel();
-        // The last writes have when the drain closed each client.
+        let stop_tasks = async {
+            self.tasks.stop().cancel();
+            // The last writes have when the drain closed each client.
+            self.tasks.saved(REST).await
+        };
+        // Raft is told first: control ends with the tasks, and Raft fails if it then applies an entry.
         let (stopped, saved) =
-            tokio::join!(timeout(REST, self.raft.shutdown()), self.tasks.saved(REST));
+            tokio::join!(biased; timeout(REST, self.raft.shutdown()), stop_tasks);
         if stopped.is_err() {
             tracing::warn!("the consensus did not stop in time");
         }
