@@ -10,7 +10,8 @@ import time
 import pytest
 from messages import PERSISTENT, numbered, payloads, publish, publish_each, receive
 from support import packets
-from support.client import WAIT, Client
+from support.client import WAIT, Client, Closed
+from support.client5 import Client5
 from support.cluster import LONG
 from support.packets import Will
 from support.polling import until
@@ -20,17 +21,19 @@ RECONNECTS = 375 if LONG else 38
 # A late message can be missed on a busy machine, but none is invented.
 QUIET_SECONDS = 0.5
 PAUSE_SECONDS = 0.05
+# Long enough for another node to commit a claim meanwhile.
+CLAIM_SECONDS = 0.3
 ONE_PAUSE = threading.Lock()
 
 
 @contextlib.contextmanager
-def paused(site, node):
+def paused(site, node, seconds=PAUSE_SECONDS):
     """As a busy machine pauses a node. It then finds data on all its links, and reads them in any order."""
     with ONE_PAUSE:
         site.cluster.signal(node % 3, signal.SIGSTOP)
         try:
             yield
-            time.sleep(PAUSE_SECONDS)
+            time.sleep(seconds)
         finally:
             site.cluster.signal(node % 3, signal.SIGCONT)
 
@@ -137,6 +140,41 @@ def test_monitoring_ends_with_online_after_a_reconnect(site, client_id, late):
         assert device.expect(packets.CONNACK) == b"\0\0"
         time.sleep(QUIET_SECONDS)
         until(lambda: f"each node's last report is online: {[states[-2:] for states in reports]}", all_end_with_online, WAIT)
+
+
+@pytest.mark.waits
+@pytest.mark.on("paused", kinds=["registry"])
+def test_monitoring_ends_with_online_if_a_report_of_the_old_node_arrives_last(site):
+    """A device that has had two connections is reported once more after its release. Two such devices swap their nodes."""
+    leader = site.cluster.wait_leader()
+    nodes, logins = (leader, leader + 1), [site.device_login, site.device()]
+    near, late = (site.connect_back_end(node=node) for node in (leader, leader + 2))
+    last = {near: {}, late: {}}
+
+    def connect(login, client_id, node):
+        client = site.open(Client, login, node)
+        client.connect(client_id)
+        return client
+
+    def have_ended_with(monitor, *states):
+        while found := monitor.read(0):
+            message = monitor.read_message(*found)
+            last[monitor].setdefault(message.topic, []).append(json.loads(message.payload)["online"])
+        return [tuple(seen[-len(states):]) for seen in last[monitor].values()] == [states] * len(logins)
+
+    old = [connect(login, "first", node) for login, node in zip(logins, nodes, strict=True)]
+    for login, node in zip(logins, nodes, strict=True):
+        connect(login, "second", node).disconnect()
+    for monitor in last:
+        assert monitor.subscribe("$monitoring/+/json", qos=0) == [0]
+    with paused(site, leader + 2):
+        for device in old:
+            device.drop()
+        until(lambda: f"both releases are reported: {last[near]}", lambda: have_ended_with(near, False, False), WAIT)
+        for login, node in zip(logins, reversed(nodes), strict=True):
+            connect(login, "third", node)
+    time.sleep(QUIET_SECONDS)
+    until(lambda: f"the last reports are online: {last[late]}", lambda: have_ended_with(late, True), WAIT)
 
 
 def assert_newest_comes_last(device, newest):
@@ -273,3 +311,74 @@ def test_the_later_of_two_pipelined_subscribes_decides(site, clean):
             back_end.publish(topic, b"once")
             assert device.message().qos == 0
             device.disconnect()
+
+
+@pytest.mark.on("three", kinds=["broker"])
+def test_an_overtaken_connect_is_refused_or_told_that_its_session_is_present(site):
+    site.leave_session(site.commands)
+    for node in range(3):
+        site.connect_device("other", node)
+    connect = packets.connect("pump", site.device_login, False)
+    for _ in range(40):
+        devices = [site.open(Client, site.device_login, node) for node in range(6)]
+        for device in devices:
+            device.send(connect)
+        for device in devices:
+            with contextlib.suppress(Closed):
+                assert device.expect(packets.CONNACK) != b"\0\0"
+        for device in devices:
+            device.drop()
+
+
+def wait_leader(site):
+    """Also logs in there once, so that the device's next login needs no password hash."""
+    leader = site.cluster.wait_leader()
+    site.connect_device("other", leader)
+    return leader
+
+
+@pytest.mark.waits
+@pytest.mark.on("paused", kinds=["broker"])
+def test_a_disconnect_ends_its_session_however_soon_the_client_reconnects(site):
+    leader = wait_leader(site)
+    old = site.connect_device5(node=leader + 1, **PERSISTENT)
+    assert old.subscribe(site.commands) == [1]
+    new = site.open(Client5, site.device_login, leader)
+    with paused(site, leader + 1, CLAIM_SECONDS):
+        old.send(packets.disconnect(0, {"session_expiry": 0}))
+        new.send_connect("pump", **PERSISTENT)
+    new.expect(packets.CONNACK)
+    assert (new.response.head, new.response.codes) == (0, [0])
+
+    # The new session is persistent, and has only its own subscription.
+    assert new.subscribe(site.config) == [1]
+    new.disconnect()
+    back_end = site.connect_back_end()
+    back_end.publish(site.commands, b"for the ended session")
+    back_end.publish(site.config, b"kept")
+    assert site.connect_device5(**PERSISTENT).message().payload == b"kept"
+
+
+@pytest.mark.waits
+@pytest.mark.parametrize("is_member", [False, True], ids=["alone", "member"])
+@pytest.mark.on("paused", kinds=["broker"])
+def test_the_last_changes_of_subscriptions_count_however_soon_the_client_reconnects(site, is_member):
+    leader = wait_leader(site)
+    old = site.connect_device(node=leader + 1, clean=False)
+    ended = "$share/g/ended" if is_member else "ended"
+    assert old.subscribe("end", "lowered", ended) == [1, 1, 1]
+    new = site.open(Client, site.device_login, leader)
+    last = packets.unsubscribe(1, ended), packets.subscribe(2, ("added", 0), ("lowered", 0), ("$share/g/joined", 0))
+    with paused(site, leader + 1, CLAIM_SECONDS):
+        old.send(*last, packets.BYE)
+        new.send(packets.connect("pump", site.device_login, False))
+    assert new.expect(packets.CONNACK) == b"\1\0"
+    # The node reads a PUBLISH only when the connection's subscriptions are in effect.
+    new.publish("ready")
+    back_end = site.connect_back_end(node=leader)
+    for topic in "ended", "added", "lowered", "joined":
+        back_end.publish(topic, topic)
+    messages = receive(new, 3)
+    assert sorted((message.topic, message.qos) for message in messages) == [("added", 0), ("joined", 0), ("lowered", 0)]
+    back_end.publish("end", b"end")
+    assert payloads(receive(new, 1)) == [b"end"]

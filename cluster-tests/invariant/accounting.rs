@@ -169,9 +169,10 @@ impl Simulation {
     }
 
     pub(super) fn follow_join(&mut self, epoch: Epoch) {
-        let user = self
-            .claimant_of(epoch)
-            .and_then(|conn| self.clients[self.conns[conn].client].user);
+        // A former owner can join too.
+        let mut conns = self.conns.iter();
+        let conn = conns.rfind(|record| record.tenure.epoch == Some(epoch));
+        let user = conn.and_then(|record| self.clients[record.client].user);
         if let Some(no) = user.and_then(|user| user.ledger) {
             self.ledgers[no].suspended = None;
         }

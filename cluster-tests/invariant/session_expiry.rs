@@ -8,7 +8,7 @@ use mainstay_core::{
     limits::CLOCK_STEP,
     state::{
         catalog::Edit,
-        replica::{Claim, Command, Effect, Entry, Outcome, SessionRequest},
+        replica::{Claim, Command, Effect, Entry, FeatureLevel, Outcome, SessionRequest},
     },
 };
 
@@ -93,14 +93,14 @@ impl Simulation {
                     self.follow_claim(*incarnation, claim, Epoch(*position));
                 }
                 match command {
-                    Command::Release { epoch, .. } => self.follow_release(*epoch, false),
+                    Command::Release { epoch, .. } => self.follow_release(*epoch, None),
                     Command::ReleaseAt { epoch, terms, .. } => {
                         let expiry = terms.and_then(|terms| terms.expiry_secs);
-                        self.follow_release(*epoch, expiry.is_some());
+                        self.follow_release(*epoch, expiry);
                     }
                     Command::ReleaseFenced(release) => {
                         let expiry = release.terms.and_then(|terms| terms.expiry_secs);
-                        self.follow_release(release.epoch, expiry.is_some());
+                        self.follow_release(release.epoch, expiry);
                     }
                     Command::Sweep { .. } | Command::Expire { .. } => self.follow_leader(),
                     Command::Append { partition, block }
@@ -179,10 +179,13 @@ impl Simulation {
         }
     }
 
-    fn follow_release(&mut self, epoch: Epoch, has_last_expiry: bool) {
+    fn follow_release(&mut self, epoch: Epoch, last_expiry: Option<u32>) {
         self.note_released(epoch);
         self.note_relay_ends(epoch);
         let Some(conn) = self.claimant_of(epoch) else {
+            if last_expiry == Some(0) {
+                self.end_inherited_session(epoch);
+            }
             return;
         };
         if self.conns[conn].epoch.is_none() {
@@ -190,9 +193,32 @@ impl Simulation {
             self.end_tenure(conn, self.awake());
         }
         self.conns[conn].tenure.released = Some(self.awake());
-        self.conns[conn].tenure.has_last_expiry = has_last_expiry;
+        self.conns[conn].tenure.has_last_expiry = last_expiry.is_some();
         if self.session_expiry(conn) == 0 {
             self.end_session(self.conns[conn].client);
+        }
+    }
+
+    /// A former owner has sent DISCONNECT with a Session Expiry Interval of 0. A successor with MQTT 5 begins a new session.
+    fn end_inherited_session(&mut self, epoch: Epoch) {
+        let mut conns = self.conns.iter();
+        let Some(former) = conns.rfind(|record| record.tenure.epoch == Some(epoch)) else {
+            return;
+        };
+        let (c, session) = (former.client, former.tenure.session);
+        let Some(&next) = self.claimants.get(&self.clients[c].key) else {
+            return;
+        };
+        let is_inherited = self.truth().level() >= FeatureLevel::RELEASE_0_7;
+        let Some(kept) = &mut self.clients[c].kept else {
+            return;
+        };
+        let next = &mut self.conns[next];
+        if is_inherited && next.is_mqtt5() && kept.is_present && kept.session == session {
+            kept.end_session();
+            kept.is_present = next.tenure.released.is_none();
+            (next.tenure.session, next.tenure.is_present) = (kept.session, false);
+            self.counts.add("session ended by a former owner");
         }
     }
 

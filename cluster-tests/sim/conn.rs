@@ -173,6 +173,8 @@ pub(crate) struct Conn {
     pub(crate) was_told_end: bool,
     /// Ordinary subscriptions.
     pub(crate) subs: Vec<Sub>,
+    /// The filters that it has subscribed to or unsubscribed from.
+    pub(crate) changed_filters: BTreeSet<String>,
     pub(crate) shared: MemberRecord,
     pub(crate) reading: Option<Reading>,
     /// Messages without PUBACK or PUBREC, by packet identifier.
@@ -277,6 +279,7 @@ impl Conn {
             has_end_arrived: false,
             was_told_end: false,
             subs: Vec::new(),
+            changed_filters: BTreeSet::new(),
             shared: MemberRecord::default(),
             reading: None,
             unacked: BTreeMap::new(),
@@ -648,9 +651,9 @@ impl Simulation {
                 self.nodes[n].shards[shard].clock = Some(*estimate);
                 self.note_shard_clock(n, shard);
             }
-            ShardEvent::HandoverEnded { conn: id, kept } => {
-                if let Some(conn) = self.conn_of(n, shard, *id) {
-                    self.keep_only(conn, kept);
+            ShardEvent::HandoverEnded { conn: id, session } => {
+                if let Some((conn, session)) = self.conn_of(n, shard, *id).zip(session.as_ref()) {
+                    self.inherit(conn, &session.subscriptions);
                 }
             }
             ShardEvent::SessionLost { conn: id, .. } => {

@@ -286,6 +286,7 @@ impl Simulation {
     /// A subscription ends at its client: what it alone is owed for is owed no more.
     pub(crate) fn end_sub(&mut self, conn: ConnNo, text: &str, is_replaced: bool) {
         let record = &mut self.conns[conn];
+        record.changed_filters.insert(text.to_owned());
         let same = record.subs.iter_mut().filter(|sub| sub.text == text);
         for sub in same.filter(|sub| !sub.has_ended) {
             (sub.has_ended, sub.is_replaced) = (true, is_replaced);

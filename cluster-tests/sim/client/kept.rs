@@ -6,11 +6,8 @@ use std::{
 };
 
 use mainstay_core::{
-    protocol::{
-        codec::{self, PacketId, Publish, QoS, Version},
-        topic::TopicFilter,
-    },
-    state::persistent_sessions,
+    protocol::codec::{self, PacketId, Publish, QoS, Version},
+    state::persistent_sessions::PersistentSubscription,
 };
 
 use crate::{
@@ -118,19 +115,28 @@ impl Simulation {
         self.conns[conn].subs = subs;
     }
 
-    /// The previous connection may have unsubscribed after this one took up the subscriptions.
-    pub(crate) fn keep_only(&mut self, conn: ConnNo, kept: &[TopicFilter]) {
-        let restored = self.conns[conn]
-            .subs
-            .iter()
-            .filter(|sub| sub.packet == 0 && !sub.has_ended);
-        let ended = restored.filter(|sub| kept.iter().all(|filter| filter.as_str() != sub.text));
-        for text in ended.map(|sub| sub.text.clone()).collect::<Vec<_>>() {
+    /// The previous connection may have changed the subscriptions after this one took them up. This one's own changes follow those.
+    pub(crate) fn inherit(&mut self, conn: ConnNo, agreed: &[PersistentSubscription]) {
+        let record = &self.conns[conn];
+        let is_same = |sub: &Sub, one: &PersistentSubscription| {
+            (sub.text.as_str(), sub.qos, sub.no_local)
+                == (one.asked.as_str(), one.qos, one.options.no_local)
+        };
+        let restored = || (record.subs.iter()).filter(|sub| sub.packet == 0 && !sub.has_ended);
+        let ended = restored().filter(|sub| !agreed.iter().any(|one| is_same(sub, one)));
+        let ended = Vec::from_iter(ended.map(|sub| sub.text.clone()));
+        let added = agreed.iter().filter(|one| {
+            !record.changed_filters.contains(one.asked.as_str())
+                && !restored().any(|sub| is_same(sub, one))
+        });
+        let added = Vec::from_iter(added.map(|one| self.agreed_sub(one.clone(), &[])));
+        for text in ended {
             self.end_sub(conn, &text, false);
         }
+        self.conns[conn].subs.extend(added);
     }
 
-    fn agreed_sub(&self, one: persistent_sessions::PersistentSubscription, old: &[Sub]) -> Sub {
+    fn agreed_sub(&self, one: PersistentSubscription, old: &[Sub]) -> Sub {
         let text = one.asked.as_str().to_owned();
         let known = old
             .iter()

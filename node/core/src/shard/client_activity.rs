@@ -25,6 +25,8 @@ pub enum ClientActivity {
     Connected { slot: u32 },
     /// See [`crate::state::replica::Effect::DeviceOffline`].
     DeviceOffline(Principal),
+    /// The presence of a device has changed since this shard reported its disconnect.
+    DeviceChanged(Principal),
     /// A device published or subscribed within the last second.
     Used {
         slot: u32,

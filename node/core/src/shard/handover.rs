@@ -1,16 +1,19 @@
 //! The two connections of a takeover.
 //!
 //! The old one is sent nothing more, is read until its socket is empty, and then releases the session like any other. The
-//! new one gets its CONNACK at once. Its packets and its queue wait for that release, so they follow the old one's last
-//! messages, acknowledgements and will. The shard extends the handover while the old connection advances, and control ends it
-//! otherwise; see `state/replica/apply/handover.rs`.
+//! packets and the queue of the new one wait for that release, so they follow the old one's last messages, acknowledgements,
+//! subscriptions and will. Its CONNACK waits only if the old one could make it untrue ([`Shard::restore_session`]). The shard extends
+//! the handover while the old connection advances, and control ends it otherwise; see `state/replica/apply/handover.rs`.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use crate::{
-    cluster::shard_messages::ControlRequest,
+    cluster::shard_messages::{ControlRequest, ResumedSession},
     ids::{ConnId, Epoch},
-    protocol::{reason::CloseReason, topic::TopicFilter},
+    protocol::reason::CloseReason,
     session::PublishWait,
     shard::{
         Shard,
@@ -147,39 +150,67 @@ impl Shard {
         }
     }
 
-    /// `kept`: the ordinary subscriptions that the persistent session has now.
     pub(super) fn handle_handover_ended(
         &mut self,
         now: Moment,
         conn: ConnId,
-        kept: &[TopicFilter],
+        session: Option<Box<ResumedSession>>,
     ) {
         let connection = self.connections.find(conn.into());
         let Some(connection) = connection.filter(|found| found.pause == ReadPause::Handover) else {
             return;
         };
+        if connection.phase == Phase::Restoring && connection.persistent.is_none() {
+            connection.pause = ReadPause::None;
+            return match session {
+                Some(session) => self.restore_session(now, conn, *session),
+                None => self.start_serving_client(now, conn.slot, false),
+            };
+        }
         // Its first monitoring message has waited for the last one of its predecessor.
         let is_announced = connection.is_accepted() && is_device(connection);
-        let kept: BTreeSet<&str> = kept.iter().map(TopicFilter::as_str).collect();
-        let live = connection.subscriptions.iter().map(|live| &live.asked);
-        let asks = connection.subscribing.iter().flat_map(|one| &one.asks);
-        let restored = live.chain(asks.map(|ask| &ask.asked));
-        let is_ended =
-            |text: &str| !kept.contains(text) && !text.starts_with(TopicFilter::SHARE_PREFIX);
-        let ended: Vec<TopicFilter> = restored
-            .filter(|filter| is_ended(filter.as_str()))
-            .cloned()
-            .collect();
-        let mut released = Vec::new();
-        for filter in &ended {
-            self.unsubscribe_one(conn.slot, filter.as_str(), &mut released);
+        if let Some(session) = session.filter(|_| connection.persistent.is_some()) {
+            self.inherit_subscriptions(now, conn.slot, *session);
         }
-        self.release_filters(conn.slot, released);
         if is_announced {
             self.report_activity(conn.slot, [false; 2]);
         }
         self.resume(now, conn.slot, ReadPause::Handover);
         self.fill_output(now, conn.slot);
+    }
+
+    /// Applies what the former owner has changed since this connection restored its subscriptions.
+    fn inherit_subscriptions(&mut self, now: Moment, slot: u32, mut session: ResumedSession) {
+        let Some(connection) = self.connections.get(slot) else {
+            return;
+        };
+        let live = connection.subscriptions.iter();
+        let live = live.map(|one| (&one.asked, (one.qos, one.options)));
+        let asks = connection.subscribing.iter().flat_map(|one| &one.asks);
+        let pending = asks.map(|ask| (&ask.asked, (ask.qos, ask.options)));
+        let restored = BTreeMap::from_iter(live.chain(pending.clone()));
+        let kept = BTreeSet::from_iter(session.subscriptions.iter().map(|one| &one.asked));
+        let ended = restored
+            .keys()
+            .copied()
+            .filter(|asked| !kept.contains(asked));
+        let mut ended = Vec::from_iter(ended.cloned());
+        (session.subscriptions)
+            .retain(|one| restored.get(&one.asked) != Some(&(one.qos, one.options)));
+        // Control can answer requests in any order, so a pending one must not replace the changed subscription.
+        let changed = BTreeSet::from_iter(session.subscriptions.iter().map(|one| &one.asked));
+        let outdated = pending.filter(|(asked, _)| changed.contains(asked));
+        ended.extend(outdated.map(|(asked, _)| asked.clone()));
+
+        let mut released = Vec::new();
+        for filter in &ended {
+            self.unsubscribe_one(slot, filter.as_str(), &mut released);
+        }
+        self.release_filters(slot, released);
+        // The session had no groups, or this connection would have waited with its restore.
+        if !session.subscriptions.is_empty() || !session.groups.is_empty() {
+            self.restore_subscriptions(now, slot, session.subscriptions, session.groups);
+        }
     }
 
     pub(super) fn handle_session_withheld(&mut self, conn: ConnId) {

@@ -154,7 +154,7 @@ fn the_new_connection_is_accepted_at_once_and_read_after_the_handover() {
     rig.resumed();
     rig.event(ShardEvent::HandoverEnded {
         conn,
-        kept: Vec::new(),
+        session: None,
     });
     assert_eq!(rig.resumed(), [conn.slot]);
     rig.send(conn, &first);

@@ -7,7 +7,11 @@ use std::collections::{BTreeMap, HashMap};
 use crate::{
     cluster::shard_messages::RequestId,
     ids::{ConnId, SessionKey},
-    protocol::{codec::PacketId, reason::CloseReason, topic::HashKey},
+    protocol::{
+        codec::PacketId,
+        reason::CloseReason,
+        topic::{HashKey, TopicName},
+    },
     shard::{Submission, connection::ConnectionRef, slab::Slab},
 };
 
@@ -41,7 +45,8 @@ pub(super) enum PendingRequest {
 
 #[derive(Debug)]
 pub(super) struct PendingRequests {
-    requests: Slab<PendingRequest>,
+    /// A message that takes only the log has its topic here, for [`super::own_messages`].
+    requests: Slab<(PendingRequest, Option<TopicName>)>,
     /// Claims of connections that ended before the answer, whether the will is published, and why they ended. Control's queue bounds
     /// them.
     abandoned_claims: HashMap<ConnId, (SessionKey, bool, CloseReason), HashKey>,
@@ -60,15 +65,25 @@ impl PendingRequests {
 
     /// The ID under which the request is to be sent.
     pub(super) fn add(&mut self, request: PendingRequest) -> RequestId {
-        RequestId(self.requests.insert(request))
+        RequestId(self.requests.insert((request, None)))
     }
 
-    pub(super) fn get(&mut self, id: RequestId) -> Option<PendingRequest> {
-        self.requests.get_mut(id.0).copied()
+    pub(super) fn set_topic(&mut self, id: RequestId, topic: &TopicName) {
+        if let Some((_, stored)) = self.requests.get_mut(id.0) {
+            *stored = Some(topic.clone());
+        }
+    }
+
+    pub(super) fn topic(&self, id: RequestId) -> Option<&TopicName> {
+        self.requests.get(id.0)?.1.as_ref()
+    }
+
+    pub(super) fn get(&self, id: RequestId) -> Option<PendingRequest> {
+        self.requests.get(id.0).map(|(request, _)| *request)
     }
 
     pub(super) fn take(&mut self, id: RequestId) -> Option<PendingRequest> {
-        self.requests.remove(id.0)
+        self.requests.remove(id.0).map(|(request, _)| request)
     }
 
     pub(super) fn add_admission(&mut self, number: u64, submission: Submission) -> RequestId {
@@ -105,7 +120,7 @@ impl PendingRequests {
         let api = self
             .requests
             .iter_mut()
-            .filter_map(|(_, request)| match request {
+            .filter_map(|(_, (request, _))| match request {
                 PendingRequest::ApiPublish(number)
                 | PendingRequest::ApiPublishOnAllNodes(number)
                 | PendingRequest::Admission(number) => Some(*number),

@@ -17,12 +17,13 @@ use crate::{
     shard::{
         Fetch, Shard,
         confirmations::Requester,
-        connection::{ConnectionRef, Phase, ReadPause},
+        connection::{ConnectionRef, Flag, Phase, ReadPause},
         pending_requests::PendingRequest,
     },
     state::{
         catalog::other_devices::{PRESENCE, is_of_other},
-        persistent_sessions::{self, Backlog},
+        groups::GroupSubscription,
+        persistent_sessions::{Backlog, PersistentSubscription},
         replica::{Outcome, SessionUpdate},
     },
     time::Moment,
@@ -35,6 +36,15 @@ impl Shard {
         let Some(connection) = self.connections.get_mut(conn.slot) else {
             return;
         };
+        // The former owner can still end the session by its DISCONNECT, or leave a group that this connection would join again.
+        // Neither can be corrected after the CONNACK.
+        if connection.pause == ReadPause::Handover
+            && resumed.session_present
+            && (connection.outbound.writer.is_mqtt5() || !resumed.groups.is_empty())
+        {
+            connection.phase = Phase::Restoring;
+            return;
+        }
         let window = self
             .settings
             .backend_window(&connection.key.principal, self.cluster.has_mqtt5());
@@ -42,6 +52,10 @@ impl Shard {
         if let Some(mqtt5) = connection.outbound.writer.mqtt5() {
             mqtt5.session_expiry = resumed.expiry_secs;
             window = window.min(mqtt5.options.receive_maximum);
+        }
+        // A later connection has the session.
+        if connection.has(Flag::SkipsQos2) {
+            return self.start_serving_client(now, conn.slot, resumed.session_present);
         }
         connection.persistent = Some(Box::new(QueueDelivery::new(
             resumed.backlog,
@@ -53,7 +67,17 @@ impl Shard {
         self.subscriptions.count(connection.space, |counts| {
             counts.persistent_connections += 1
         });
-        let asks = resumed.subscriptions.into_iter().enumerate();
+        self.restore_subscriptions(now, conn.slot, resumed.subscriptions, resumed.groups);
+    }
+
+    pub(super) fn restore_subscriptions(
+        &mut self,
+        now: Moment,
+        slot: u32,
+        subscriptions: Vec<PersistentSubscription>,
+        groups: Vec<GroupSubscription>,
+    ) {
+        let asks = subscriptions.into_iter().enumerate();
         let asks = asks.map(|(at, kept)| PendingFilter {
             reader: None,
             asked: kept.asked,
@@ -68,17 +92,18 @@ impl Shard {
             ended: false,
         });
         let mut asks: Vec<_> = asks.collect();
-        for subscription in resumed.groups {
+        for subscription in groups {
             asks.push(PendingFilter::of_group(subscription, asks.len()));
         }
         let codes = vec![SubackCode::Failure; asks.len()];
-        self.request_filters(now, conn.slot, None, (codes, ""), asks);
+        self.request_filters(now, slot, None, (codes, ""), asks);
     }
 
     /// The restored subscriptions are live: the client is told, and gets what waited for it.
     pub(super) fn finish_restoring(&mut self, now: Moment, slot: u32) {
         let connection = self.connections.get(slot);
-        let restored = connection.filter(|connection| connection.phase == Phase::Restoring);
+        let restored =
+            connection.filter(|one| one.phase == Phase::Restoring && one.subscribing.is_empty());
         let persistent = restored.and_then(|connection| connection.persistent.as_ref());
         if let Some(session_present) = persistent.map(|persistent| persistent.session_present) {
             self.start_serving_client(now, slot, session_present);
@@ -96,16 +121,17 @@ impl Shard {
         connection.persistent.as_ref()?;
         let is_kept =
             |ask: &PendingFilter| !ask.is_new && ask.group.is_none() && ask.aliased.is_empty();
-        let subscriptions = asks.iter().filter(|ask| ask.group.is_none()).map(|ask| {
-            persistent_sessions::PersistentSubscription {
-                asked: ask.asked.clone(),
-                form: ask.form,
-                qos: ask.qos,
-                options: ask.options,
-                canonical: ask.canonical.clone(),
-                aliased: ask.aliased.clone(),
-            }
-        });
+        let subscriptions =
+            asks.iter()
+                .filter(|ask| ask.group.is_none())
+                .map(|ask| PersistentSubscription {
+                    asked: ask.asked.clone(),
+                    form: ask.form,
+                    qos: ask.qos,
+                    options: ask.options,
+                    canonical: ask.canonical.clone(),
+                    aliased: ask.aliased.clone(),
+                });
         Some(KeptSubscriptions {
             epoch: connection.epoch,
             subscriptions: subscriptions.collect(),

@@ -80,19 +80,22 @@ impl Home {
         home
     }
 
-    fn claimed(&mut self, rig: &mut Rig, session_present: bool) {
+    fn resumed(&self, session_present: bool) -> Box<ResumedSession> {
         let session = self.queues.get(self.number).unwrap();
-        let resumed = ResumedSession {
+        Box::new(ResumedSession {
             session_present,
             subscriptions: session.subscriptions.to_vec(),
             groups: Vec::new(),
             backlog: self.queues.backlog(self.number).unwrap(),
             expiry_secs: 60,
-        };
+        })
+    }
+
+    fn claimed(&mut self, rig: &mut Rig, session_present: bool) {
         rig.event(ShardEvent::Claimed {
             conn: self.conn,
             epoch: Epoch(LogPosition::new(Index(9), 0)),
-            session: Some(Box::new(resumed)),
+            session: Some(self.resumed(session_present)),
         });
     }
 
@@ -662,4 +665,45 @@ fn nothing_is_left_of_a_publisher_whose_message_the_log_never_answers() {
     rig.shard.handle_lost(rig.now, publisher.slot, why);
     let shard = &rig.shard;
     assert_eq!((shard.confirmations.len(), shard.requests.len()), (0, 0));
+}
+
+#[test]
+fn an_mqtt_5_connack_waits_for_the_handover_and_tells_its_result() {
+    let mut rig = Rig::alone();
+    let mut home = Home::open(&mut rig);
+    let mut login = persistent(&rig, "s");
+    login.options.version = codec::Version::V5;
+    home.conn = rig.start(login);
+    let conn = home.conn;
+    rig.event(ShardEvent::HandoverBegun { conn });
+    home.claimed(&mut rig, true);
+    assert_eq!(rig.read(conn), []);
+    let session = Some(home.resumed(false));
+    rig.event(ShardEvent::HandoverEnded { conn, session });
+    let output = rig.shard.output(conn.slot).unwrap();
+    let connack = Vec::from_iter(output.chunks().flatten().copied());
+    assert_eq!((connack[0], &connack[2..4]), (0x20, &[0, 0][..]));
+    assert!(rig.shard.wants_input(conn.slot));
+}
+
+#[test]
+fn a_connection_restores_what_its_predecessor_subscribes_during_the_handover() {
+    let mut rig = Rig::alone();
+    let mut home = Home::open(&mut rig);
+    home.take_over(&mut rig);
+    let mut session = home.resumed(true);
+    session.subscriptions.push(PersistentSubscription {
+        asked: filter("a"),
+        form: TopicForm::Canonical,
+        qos: Q0,
+        options: Default::default(),
+        canonical: vec![filter("a")],
+        aliased: Vec::new(),
+    });
+    let (conn, session) = (home.conn, Some(session));
+    rig.event(ShardEvent::HandoverEnded { conn, session });
+    assert_eq!(rig.grant(Vec::new()), ["a"]);
+    rig.read(conn);
+    rig.send(conn, &publish("a", b"x", 0, false));
+    assert_eq!(rig.read(conn), [received("a", "x", Q0, false, None)]);
 }

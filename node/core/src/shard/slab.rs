@@ -43,6 +43,11 @@ impl<T> Slab<T> {
         (u64::from(entry.nonce) << INDEX_BITS) | u64::from(index)
     }
 
+    pub(super) fn get(&self, key: u64) -> Option<&T> {
+        let entry = self.entries.get((key & INDEX_MASK) as usize)?;
+        (entry.value.as_ref()).filter(|_| u64::from(entry.nonce) == key >> INDEX_BITS)
+    }
+
     pub(super) fn get_mut(&mut self, key: u64) -> Option<&mut T> {
         let entry = self.entries.get_mut((key & INDEX_MASK) as usize)?;
         if u64::from(entry.nonce) != key >> INDEX_BITS {

@@ -372,23 +372,20 @@ fn mqtt_3_10_4_unsubscribe_is_answered_at_once_and_stops_messages_and_values() {
 }
 
 #[test]
-fn what_ends_before_its_barrier_is_given_back_once() {
+fn an_unsubscribe_follows_the_suback_and_retained_messages_of_its_filter() {
     let mut rig = Rig::alone();
     let conn = rig.client(broker(), "s");
     rig.send(conn, &subscribe(1, &[("a", Q1), ("b", Q1)]));
-    let (id, _) = rig.subscribe_request();
+    assert_eq!(rig.feed(conn, &unsubscribe(2, &["a"])), 0);
+    rig.grant(vec![view("a", &[("a", "1", Q0)]), view("b", &[])]);
     rig.send(conn, &unsubscribe(2, &["a"]));
     assert_eq!(given_back(&rig.requests()), ["a"]);
-    rig.event(ShardEvent::Subscribed {
-        id,
-        views: vec![view("a", &[("a", "1", Q0)]), view("b", &[])],
-    });
-    let codes = vec![granted(Q1), granted(Q1)];
     assert_eq!(
         rig.read(conn),
         [
+            ReceivedPacket::Suback(1, vec![granted(Q1), granted(Q1)]),
+            received("a", "1", Q0, true, None),
             ReceivedPacket::Unsuback(2),
-            ReceivedPacket::Suback(1, codes)
         ]
     );
     let publisher = rig.client(broker(), "p");

@@ -48,7 +48,7 @@ pub(super) struct Handovers {
 pub(super) struct Handover {
     pub(super) key: SessionKey,
     /// The new owner, if it is on this node.
-    pub(super) successor: Option<ConnId>,
+    pub(super) successor: Option<(ConnId, Epoch)>,
     /// Later claims, which are proposed again when it has ended.
     pub(super) claims: Vec<u64>,
     /// The release of a successor that has ended meanwhile. Its will must follow the former owner's appends.

@@ -31,7 +31,7 @@ use crate::{
     },
     ids::{ConnId, Epoch, Index, LogPosition, SessionKey},
     protocol::reason::CloseReason,
-    state::replica::{ClaimOrder, Command, Lane, Outcome, Refusal, Replica},
+    state::replica::{Claim, ClaimOrder, Command, Lane, Outcome, Refusal, Replica, SessionRequest},
     time::{ClockEstimate, Moment, WallTime},
 };
 
@@ -268,14 +268,11 @@ impl PendingClaims {
         if let Some(arrival) = login.arrival {
             self.recent.add(waiting.client, epoch, arrival.at);
             if waiting.stage == ClaimStage::ProposedAsLate {
-                if login.claim.session.is_persistent() {
-                    context.send_to_shard(conn.shard, ShardEvent::SessionWithheld { conn });
-                }
-                return self.accept_late(context, (key, conn, epoch), arrival.at);
+                return self.accept_late(context, &login.claim, epoch, arrival.at);
             }
         }
         if let Some(former) = former.filter(|former| former.0 < position) {
-            self.handovers.watch(context, key, former).successor = Some(conn);
+            self.handovers.watch(context, key, former).successor = Some((conn, epoch));
             context.send_to_shard(conn.shard, ShardEvent::HandoverBegun { conn });
         }
         self.send_predecessor(context, key, conn);
@@ -293,18 +290,33 @@ impl PendingClaims {
     fn accept_late(
         &mut self,
         context: &mut Context<'_>,
-        (key, conn, epoch): (&SessionKey, ConnId, Epoch),
+        claim: &Claim,
+        epoch: Epoch,
         arrived: WallTime,
     ) -> Result<(), ProposerFull> {
+        let (key, conn) = (&claim.key, claim.conn);
         let topics = self.recent.later_retained(context, key, arrived);
         if !topics.is_empty() {
             let command = Command::KeepRetained { epoch, topics };
             context.propose_required(Lane::Work, command, ReplyTarget::Nobody)?;
         }
+        let may_resume = match &claim.session {
+            SessionRequest::Clean => false,
+            SessionRequest::Persistent(_) => true,
+            SessionRequest::Negotiated(terms) => !terms.clean_start,
+        };
+        // A client that reads Session Present 0 discards its half of the session [MQTT-3.2.2-2].
+        let mut session = resumed(context.state, key, epoch.0).filter(|_| may_resume);
+        if let Some(session) = &mut session {
+            session.session_present = true;
+        }
+        if session.is_some() || claim.session.is_persistent() {
+            context.send_to_shard(conn.shard, ShardEvent::SessionWithheld { conn });
+        }
         let event = ShardEvent::Claimed {
             conn,
             epoch,
-            session: None,
+            session,
         };
         context.send_to_shard(conn.shard, event);
         self.begin_handover(context, key, conn, epoch);
@@ -363,17 +375,10 @@ impl PendingClaims {
         if let Some((release, target)) = handover.release {
             context.propose_required(Lane::Work, release, target)?;
         }
-        if let Some(conn) = handover.successor {
+        if let Some((conn, epoch)) = handover.successor {
             self.send_predecessor(context, &handover.key, conn);
-            let sessions = context.state.persistent_sessions();
-            let session = sessions
-                .number(&handover.key)
-                .and_then(|number| sessions.get(number));
-            let kept = session
-                .into_iter()
-                .flat_map(|session| session.subscriptions.iter());
-            let kept = kept.map(|kept| kept.asked.clone()).collect();
-            context.send_to_shard(conn.shard, ShardEvent::HandoverEnded { conn, kept });
+            let session = resumed(context.state, &handover.key, epoch.0);
+            context.send_to_shard(conn.shard, ShardEvent::HandoverEnded { conn, session });
         }
         for id in handover.claims {
             if let Some(waiting) = self.waiting.remove(&id) {
@@ -586,8 +591,8 @@ fn resumed(state: &Replica, key: &SessionKey, claimed: LogPosition) -> Option<Bo
     let number = state.persistent_sessions().number(key)?;
     let session = state.persistent_sessions().get(number)?;
     Some(Box::new(ResumedSession {
-        // A session has the number of the claim that began it.
-        session_present: number.0 != claimed,
+        // A session has the number of the claim that began it. The state may already have that of a later claim.
+        session_present: number.0 < claimed,
         subscriptions: session.subscriptions.to_vec(),
         groups: state.groups().subscriptions(key),
         backlog: state.persistent_sessions().backlog(number)?,

@@ -6,8 +6,12 @@ use super::{pending_subscribes_test::topic, testing::*, *};
 use crate::{
     cluster::shard_messages::{ConnectArrival, ControlRequest, LoginClaim, RequestId},
     ids::Epoch,
+    limits::Limits,
     protocol::{codec::QoS, reason::CloseReason},
-    state::replica::{Claim, DeliveryPath, LoggedPublish, Publisher, StoredWill},
+    state::{
+        persistent_sessions::SessionLimits,
+        replica::{Claim, DeliveryPath, LoggedPublish, Publisher, StoredWill},
+    },
     time::WallTime,
 };
 
@@ -172,4 +176,19 @@ fn a_late_connection_publishes_but_replaces_no_value_of_a_later_one() {
     assert_eq!([value("before"), value("meanwhile")], [b"later"; 2]);
     client.release(0, late);
     assert_eq!(client.owner(), Some(later));
+}
+
+#[test]
+fn a_late_connection_is_told_that_its_session_is_present() {
+    let mut client = Client::new([0, 0]);
+    client.claim.session = Some(SessionLimits::of(&Limits::default())).into();
+    client.connect(1, 0, false).unwrap();
+    let late = client.connect(0, 300, true).unwrap();
+    let is_told = |event: &ShardEvent| matches!(event, ShardEvent::Claimed { epoch, session: Some(session), .. } if *epoch == late && session.session_present);
+    assert!(
+        client.world.nodes[0]
+            .events
+            .iter()
+            .any(|(_, event)| is_told(event))
+    );
 }

@@ -166,6 +166,10 @@ impl Appends {
         self.round_bytes == 0
     }
 
+    pub(in crate::shard) fn has_unanswered(&self) -> bool {
+        self.blocks() > 0
+    }
+
     fn blocks(&self) -> usize {
         self.open.len() + self.unanswered.len()
     }

@@ -8,6 +8,8 @@ use crate::{
     session::PendingFilter,
     shard::{
         Shard,
+        client_activity::is_device,
+        connection::{Connection, Flag},
         streams::{
             ReaderId, ShardStreams,
             cursor::Cursor,
@@ -92,7 +94,8 @@ impl ShardStreams {
 }
 
 impl Shard {
-    /// The command that creates the stored positions of a SUBSCRIBE, if it names any.
+    /// The command that creates the stored positions of a SUBSCRIBE, if it names any. A reader whose connection may have messages on
+    /// their way to a stream gets one in any case: it follows them in the log, which a read index does not.
     pub(in crate::shard) fn open_positions(
         &self,
         now: Moment,
@@ -102,7 +105,13 @@ impl Shard {
         let update =
             |ask: &PendingFilter| self.streams.readers.get(&(slot, ask.reader?))?.update(None);
         let updates = Vec::from_iter(asks.iter().filter_map(update));
-        (!updates.is_empty()).then(|| Command::UpdatePositions {
+        // A device's flag is cleared each second.
+        let may_have_published = |one: &Connection| one.has(Flag::Published) || is_device(one);
+        let follows_appends = asks.iter().any(|ask| ask.reader.is_some())
+            && self.groups.appends.has_unanswered()
+            && self.connections.get(slot).is_some_and(may_have_published)
+            && self.cluster.has_level_10();
+        (!updates.is_empty() || follows_appends).then(|| Command::UpdatePositions {
             at: self.cluster.wall_clock.read(now),
             time: self.cluster.clock.read(now),
             updates,

@@ -155,6 +155,11 @@ impl PersistentSessions {
         usage.logins += u32::from(is_first);
     }
 
+    /// The send window; 0 if there is no such session.
+    pub(crate) fn window(&self, number: SessionNumber) -> u16 {
+        self.queue(number).map_or(0, |queue| queue.window)
+    }
+
     /// Sets the send window. It is at least [`super::WINDOW`], covers all that earlier connections may have sent, and otherwise
     /// leaves half of a full queue that can be dropped.
     pub(crate) fn set_window(&mut self, number: SessionNumber, asked: u16) {

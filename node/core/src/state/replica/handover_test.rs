@@ -7,7 +7,10 @@ use crate::{
         codec::{PacketId, QoS},
         reason::CloseReason,
     },
-    state::replica::{Command, Effect, FeatureLevel, Outcome, Refusal, Replica, SessionUpdate},
+    state::replica::{
+        Claim, Command, Effect, FeatureLevel, Outcome, Refusal, ReleaseTerms, Replica,
+        SessionExpiry, SessionRequest, SessionTerms, SessionUpdate,
+    },
 };
 
 /// A client with a will on node 1, taken over from node 2.
@@ -140,8 +143,70 @@ fn below_the_feature_level_a_takeover_is_complete_at_once() {
 }
 
 #[test]
-fn a_former_owner_unsubscribes_but_does_not_subscribe() {
+fn a_former_owner_changes_its_subscriptions_and_groups() {
     let (mut log, one) = Log::start_at_newest_level();
+    let (_, epoch) = log.claim(one, claim_persistent("client", 1));
+    log.one(one, join(epoch, "old", "jobs"));
+    log.claim(one, claim_persistent("client", 2));
+    let update = SessionUpdate::Subscribe(vec![subscription("new", QoS::AtLeastOnce)]);
+    log.one(one, Command::UpdateSession { epoch, update });
+    log.one(one, join(epoch, "new", "jobs"));
+    let asked = shared("old", "jobs");
+    log.one(one, Command::LeaveGroup { epoch, asked });
+
+    let sessions = log.replica.persistent_sessions();
+    let session = sessions.get(sessions.number(&key("client")).unwrap());
+    assert_eq!(session.unwrap().subscriptions.len(), 1);
+    let groups = log.replica.groups().iter();
+    let groups = groups.map(|(_, group)| (group.name.asked.clone(), group.connected));
+    assert_eq!(Vec::from_iter(groups), [(shared("new", "jobs"), 0)]);
+}
+
+#[test]
+fn a_late_disconnect_with_expiry_0_ends_the_session_unless_the_successor_was_told_of_it() {
+    let claim5 = |slot| Claim {
+        session: SessionRequest::Negotiated(Box::new(SessionTerms {
+            clean_start: false,
+            expiry: SessionExpiry::Seconds(60),
+            limits: TERMS,
+            window: 0,
+            at: Default::default(),
+        })),
+        ..claim("client", slot, None)
+    };
+    let cases = [
+        (FeatureLevel::RELEASE_0_7, claim5(2), true),
+        (
+            FeatureLevel::RELEASE_0_7,
+            claim_persistent("client", 2),
+            false,
+        ),
+        (FeatureLevel::RELEASE_0_6, claim5(2), false),
+    ];
+    for (level, next, is_ended) in cases {
+        let (mut log, one) = Log::start();
+        log.raise_to(one, level);
+        let (_, former) = log.claim(one, claim5(1));
+        let (_, owner) = log.claim(one, next);
+        let terms = Some(ReleaseTerms {
+            at: Default::default(),
+            expiry_secs: Some(0),
+        });
+        log.one(
+            one,
+            Command::release(key("client"), former, false, 0, terms, None),
+        );
+        let number = log.replica.persistent_sessions().number(&key("client"));
+        assert_eq!(number.unwrap().0, if is_ended { owner.0 } else { former.0 });
+        let restored = Replica::read_snapshot(&log.replica.write_snapshot()).unwrap();
+        assert_eq!(restored.hash(), log.replica.hash());
+    }
+}
+
+#[test]
+fn below_feature_level_11_a_former_owner_unsubscribes_but_does_not_subscribe() {
+    let (mut log, one) = Log::start();
+    log.raise_to(one, FeatureLevel::RELEASE_0_6);
     let (_, epoch) = log.claim(one, claim_persistent("client", 1));
     let update = |update| Command::UpdateSession { epoch, update };
     let [old, new] = ["old", "new"].map(|text| subscription(text, QoS::AtLeastOnce));

@@ -50,6 +50,7 @@ impl Driver {
             ClientActivity::DeviceOffline(principal) => self.seen(&principal, None, |activity| {
                 activity.last_disconnect = Some(clock::wall_millis());
             }),
+            ClientActivity::DeviceChanged(principal) => self.seen(&principal, None, |_| {}),
             ClientActivity::StatisticsWanted { space, is_urgent } => {
                 self.statistics.add(space, is_urgent)
             }

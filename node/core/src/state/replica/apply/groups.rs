@@ -24,8 +24,12 @@ impl Replica {
         join: &GroupJoin,
         max_packet: Option<u32>,
     ) -> Outcome {
-        let Some(key) = self.owners.owned(step.incarnation, join.epoch) else {
-            return Outcome::Refused(Refusal::StaleEpoch);
+        let is_former = self.is_former_owner(step.incarnation, join.epoch);
+        let key = match self.member_key(step.incarnation, join.epoch) {
+            Some(key) => key,
+            // A refusal would close the connection before its last packets are read.
+            None if is_former => return Outcome::Unchanged,
+            None => return Outcome::Refused(Refusal::StaleEpoch),
         };
         let key = self.owners.shared(key);
         let (space, name) = (key.principal.space, &join.subscription.name);
@@ -60,7 +64,7 @@ impl Replica {
         let member = Member {
             qos: join.subscription.qos,
             options: join.subscription.options,
-            connection: Some(MemberConnection {
+            connection: (!is_former).then_some(MemberConnection {
                 address,
                 window: join.window,
             }),
@@ -86,6 +90,14 @@ impl Replica {
         Outcome::Done(step.position)
     }
 
+    /// The session whose memberships a connection may change.
+    fn member_key(&self, incarnation: Incarnation, epoch: Epoch) -> Option<&SessionKey> {
+        match self.former_owners.find(incarnation, epoch) {
+            Some(former) => self.inherited_session(former).map(|_| &*former.key),
+            None => self.owners.owned(incarnation, epoch),
+        }
+    }
+
     /// Whether a login has used its share of the groups of its space.
     fn is_at_group_limit(&self, login: &Principal, kind: LoginKind) -> bool {
         let used = self.groups.len_of(&login.space);
@@ -107,7 +119,7 @@ impl Replica {
         epoch: Epoch,
         asked: &TopicFilter,
     ) -> Outcome {
-        let Some(key) = self.owners.owned(step.incarnation, epoch).cloned() else {
+        let Some(key) = self.member_key(step.incarnation, epoch).cloned() else {
             return Outcome::Refused(Refusal::StaleEpoch);
         };
         let Some(spool) = self.groups.membership(&key, asked) else {

@@ -1,8 +1,8 @@
 //! The handover of a session: the time between a takeover and the last command of the old connection.
 //!
 //! A client may publish, send DISCONNECT and reconnect before its old node has read that, or has brought it into the log.
-//! So the claim takes the session at once, but the old connection stays its former owner: its messages and
-//! acknowledgements still apply, and its will waits. The handover ends with the former owner's `Release`. Any node may
+//! So the claim takes the session at once, but the old connection stays its former owner: its messages,
+//! acknowledgements and changes of the session still apply, and its will waits. The handover ends with the former owner's `Release`. Any node may
 //! propose that one, so that a frozen node delays nothing for long.
 
 use std::sync::Arc;
@@ -44,15 +44,52 @@ impl Replica {
         (number.0 <= former.owner.epoch.0 && former.later_retained.is_none()).then_some(number)
     }
 
-    /// The session that a former owner's update changes. A new subscription is ignored: its client got no SUBACK, and the
-    /// new connection has restored the subscriptions already.
+    /// The session that a former owner's update changes.
     pub(super) fn session_to_update(
         &self,
         former: &FormerOwner,
         update: &SessionUpdate,
     ) -> Option<SessionNumber> {
+        match update {
+            SessionUpdate::Subscribe(_) => self.inherited_session(former),
+            _ => self.session_of_former(former),
+        }
+    }
+
+    /// The session that a former owner can still subscribe, add to a group, remove from one, or end. Below feature level 11, a
+    /// successor would not notice those changes.
+    pub(super) fn inherited_session(&self, former: &FormerOwner) -> Option<SessionNumber> {
         self.session_of_former(former)
-            .filter(|_| !matches!(update, SessionUpdate::Subscribe(_)))
+            .filter(|_| self.level >= FeatureLevel::RELEASE_0_7)
+    }
+
+    /// Ends the session of a former owner whose DISCONNECT had a Session Expiry Interval of 0. Its successor gets the new session
+    /// that it would have begun after that DISCONNECT.
+    pub(super) fn end_inherited_session(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        key: &SessionKey,
+        now: ClusterTime,
+    ) {
+        let former = self.former_owners.get(key);
+        let Some(number) = former.and_then(|former| self.inherited_session(former)) else {
+            return;
+        };
+        let sessions = &self.persistent_sessions;
+        // A successor with MQTT 3.1.1 sets no interval, and has been told Session Present 1 already.
+        let seconds = sessions.get(number).and_then(|session| session.expiry_secs);
+        let Some((seconds, queue)) = seconds.zip(sessions.queue(number)) else {
+            return;
+        };
+        let (limits, window) = (queue.limits, sessions.window(number));
+        self.end_session(step, number, now);
+        if let Some((key, owner)) = self.owners.entry(key).filter(|_| seconds > 0) {
+            let sessions = &mut self.persistent_sessions;
+            let number = sessions.begin(key, limits, owner.epoch.0);
+            sessions.set_expiry_secs(number, Some(seconds));
+            sessions.set_window(number, window);
+            sessions.set_connection(number, Some((owner.incarnation, owner.conn)));
+        }
     }
 
     pub(super) fn is_former_owner(&self, incarnation: Incarnation, epoch: Epoch) -> bool {

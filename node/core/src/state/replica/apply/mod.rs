@@ -308,12 +308,6 @@ impl Replica {
                 is_cancelled,
             } => self.evacuate(step, nodes, *is_cancelled),
             Command::ForgetNode { node } => self.forget_node(step, *node),
-            // A refusal would close the connection before its last packets are read.
-            Command::JoinGroup(join) | Command::JoinGroupWithMaxPacket(join, _)
-                if self.is_former_owner(step.incarnation, join.epoch) =>
-            {
-                Outcome::Unchanged
-            }
             Command::JoinGroup(join) => self.join_group(step, join, None),
             Command::JoinGroupWithMaxPacket(join, max) => self.join_group(step, join, Some(*max)),
             Command::LeaveGroup { epoch, asked } => self.leave_group(step, *epoch, asked),

@@ -234,6 +234,9 @@ impl Replica {
             .is_some_and(|former| former.epoch == epoch)
         {
             let now = self.time_of(terms.map(|terms| terms.at));
+            if terms.is_some_and(|terms| terms.expiry_secs == Some(0)) {
+                self.end_inherited_session(step, key, now);
+            }
             self.end_handover(step, key, publishes_will, now);
             return Outcome::Done(step.position);
         }
