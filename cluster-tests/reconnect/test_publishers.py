@@ -94,11 +94,12 @@ def test_a_closed_member_whose_results_are_held_gives_up_its_job_and_has_no_will
         # Each result changes the path, so it waits for the one before.
         results = [packets.publish("results", b"x", 1, number, retain=number % 2 == 1) for number in range(1, 100)]
         closed.send(*results, packets.answer(PUBACK, job.packet_id), packets.BYE)
-        other.subscribe("$share/workers/jobs")
+        # A member that stays connected is read ahead, and its PUBACK counts.
         if is_reset:
             closed.reset()
         else:
             closed.socket.shutdown(socket.SHUT_WR)
+        other.subscribe("$share/workers/jobs")
         # Space for one result a second keeps the closed member advancing for longer than this loop.
         for _ in range(30):
             sink.read_until(lambda: sink.inbox)

@@ -61,6 +61,8 @@ pub(crate) struct Socket {
     version: Version,
     /// Came and was not handled.
     pub(crate) rest: Vec<u8>,
+    /// Messages that the shard may have read ahead, and may handle in any later read.
+    buffered: Vec<PubNo>,
     pub(crate) has_ended: bool,
     pub(crate) is_blocked: bool,
     is_dirty: bool,
@@ -70,16 +72,20 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    /// Removes the packets that the shard has handled, and reports the messages among them.
-    fn consume(&mut self, used: usize, mut published: impl FnMut(PubNo)) {
+    /// Removes the packets that the shard has read, and reports the messages that it may have handled.
+    fn consume(&mut self, (used, has_read_ahead): (usize, bool), published: impl FnMut(PubNo)) {
         let mut handled = &self.rest[..used];
         while let Ok(Some(frame)) = codec::frame(handled, MAX_PACKET) {
             if let Ok(Packet::Publish(publish)) = frame.decode(self.version) {
-                _ = pub_of(publish.payload).map(&mut published);
+                self.buffered.extend(pub_of(publish.payload));
             }
             handled = &handled[frame.len..];
         }
         self.rest.drain(..used);
+        self.buffered.iter().copied().for_each(published);
+        if !has_read_ahead {
+            self.buffered.clear();
+        }
     }
 }
 
@@ -330,12 +336,14 @@ impl Simulation {
         }
         let some = socket.rest.len().min(budget);
         let used = driver.core.handle_input(now, slot, &socket.rest[..some]);
-        socket.consume(used, |message| _ = driver.seen.insert(message, awake));
+        let read = (used, driver.core.has_read_ahead(slot));
+        socket.consume(read, |message| _ = driver.seen.insert(message, awake));
         let is_stuck = used == 0 && some < budget;
         if used == 0 && some == budget && driver.core.wants_input(slot) {
             // One packet above the budget: all that is there.
             let used = driver.core.handle_input(now, slot, &socket.rest);
-            socket.consume(used, |message| _ = driver.seen.insert(message, awake));
+            let read = (used, driver.core.has_read_ahead(slot));
+            socket.consume(read, |message| _ = driver.seen.insert(message, awake));
             match used {
                 0 => driver.core.handle_input_drained(now, slot),
                 _ => driver.list(slot),
@@ -375,6 +383,7 @@ impl Simulation {
                     conn,
                     version: self.conns[conn].version(),
                     rest: Vec::new(),
+                    buffered: Vec::new(),
                     has_ended: false,
                     is_blocked: false,
                     is_dirty: false,

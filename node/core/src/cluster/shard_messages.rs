@@ -285,15 +285,19 @@ pub enum ShardEvent {
     /// Another connection has taken the session. The shard reads this one to its end and sends `Release`; `SessionLost`
     /// follows.
     TakenOver { conn: ConnId, epoch: Epoch },
-    /// Precedes `Claimed` if the session's former owner has not finished: the connection is accepted, but not read yet.
+    /// Precedes `Claimed` if the session's former owner has not finished: the connection is not read yet.
     HandoverBegun { conn: ConnId },
-    /// The former owner has finished. `kept`: the ordinary subscriptions that it has left in a persistent session.
+    /// The former owner has finished, and has left the persistent session in this state.
     HandoverEnded {
         conn: ConnId,
-        kept: Vec<TopicFilter>,
+        session: Option<Box<ResumedSession>>,
     },
     /// The shard publishes the monitoring message of a device whose connection has ended.
     DeviceOffline(Principal),
+    /// The shard publishes that message again, because the device's presence has changed.
+    DeviceChanged(Principal),
+    /// A `Publish` is blocked, and control has no memory for further ones of its connection. `PublishResult` still follows.
+    PublishBlocked { id: RequestId },
     /// The outcome of an `Append`. Only control refuses one, so a refusal comes before the answers to later requests.
     AppendResult { id: RequestId, outcome: Outcome },
     /// The outcome for these records of a tracked `Append`, which one data group stores.
@@ -328,6 +332,7 @@ pub enum ShardEvent {
     /// Precedes `Claimed` or `HandoverEnded`: an earlier connection of the session may have a will or message at this index, which
     /// not all subscribers have yet.
     PredecessorLogged { conn: ConnId, index: Index },
-    /// Precedes `Claimed`: the connection asked for a persistent session, which a later one has.
+    /// Precedes `Claimed`: the connection asked for a persistent session, which a later one has. The session in `Claimed` is only
+    /// for its CONNACK.
     SessionWithheld { conn: ConnId },
 }

@@ -7,6 +7,7 @@
 mod connect_options;
 mod control_packet;
 mod fetched_contents;
+mod fingerprint;
 mod out_buf;
 mod outbound;
 mod packet_writer;
@@ -26,6 +27,7 @@ mod unanswered_publishes;
 pub use connect_options::ConnectOptions;
 pub use control_packet::{Acceptance, ControlPacket};
 pub use fetched_contents::{Contents, MissingContents};
+pub(crate) use fingerprint::{Fingerprint, Fingerprints, MessageContent};
 pub use out_buf::OutBuf;
 pub use outbound::SendOutcome;
 pub(crate) use outbound::{DeliveredCounts, Outbound};

@@ -276,6 +276,7 @@ impl Shard {
             requester: Requester::Api(number),
             receivers,
             same_topic: false,
+            is_spooled_by_apply: false,
         };
         let space = self.subscriptions.space_number(&space);
         let waiting = self.send_to_receivers(now, space, &publish);

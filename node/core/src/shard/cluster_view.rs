@@ -155,6 +155,19 @@ impl ClusterView {
         table.is_some_and(|table| table.level >= FeatureLevel::RELEASE_0_6)
     }
 
+    /// Whether all nodes can read what [`FeatureLevel::RELEASE_0_7`] adds.
+    pub(super) fn has_level_11(&self) -> bool {
+        let table = self.table.as_ref();
+        table.is_some_and(|table| table.level >= FeatureLevel::RELEASE_0_7)
+    }
+
+    /// Whether the cluster has any group, integration or stream.
+    #[inline]
+    pub(super) fn has_spools(&self) -> bool {
+        let table = self.table.as_ref();
+        table.is_some_and(|table| !(table.groups.is_empty() && table.integrations.is_empty()))
+    }
+
     /// As [`Self::is_serving`], but also while the node is paused.
     pub(super) fn takes_work(&self) -> bool {
         self.service == Service::Serving
@@ -210,9 +223,7 @@ impl ClusterView {
         bridge: Option<SpoolId>,
     ) -> GroupMatch {
         match &self.table {
-            Some(table) if !(table.groups.is_empty() && table.integrations.is_empty()) => {
-                GroupMatch::find(table, space, topic, bridge)
-            }
+            Some(table) if self.has_spools() => GroupMatch::find(table, space, topic, bridge),
             _ => GroupMatch::None,
         }
     }

@@ -104,6 +104,10 @@ impl Confirmations {
         message.is_some_and(|message| message.appends == 0 && message.log.is_none())
     }
 
+    pub(super) fn requester(&mut self, key: u64) -> Option<Requester> {
+        self.messages.get_mut(key)?.requester
+    }
+
     /// One spool has the message.
     pub(super) fn confirm_append(&mut self, key: u64) -> Option<Requester> {
         self.update(key, |message| message.appends -= 1)

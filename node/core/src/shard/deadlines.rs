@@ -79,16 +79,19 @@ impl Shard {
             return self.close(now, slot, why);
         }
         self.end_long_pause(now, slot);
+        let is_read = self.read_ahead_if_held(now, slot);
         if let Some(connection) = self.connections.get_mut(slot)
             && connection.pause != ReadPause::None
         {
             // Its packets are there and not read: it is not silent. Taken-over and closed clients keep the true time, so
             // that a stall is detected.
-            if !connection.has(Flag::TakenOver) && !connection.is_hurried() {
+            if !is_read && !connection.has(Flag::TakenOver) && !connection.is_hurried() {
                 connection.last_input = now;
             }
             let pause = connection.pause;
-            self.handle_paused_member(now, slot, pause);
+            if !is_read {
+                self.handle_paused_member(now, slot, pause);
+            }
             if pause == ReadPause::Rate {
                 // If it is still too early, the next message pauses it again.
                 return self.resume(now, slot, ReadPause::Rate);

@@ -27,6 +27,12 @@ impl Shard {
     /// Whether the shard would read bytes of this connection now.
     #[inline]
     pub fn wants_input(&self, slot: u32) -> bool {
+        self.handles_packets(slot) || self.is_reading_ahead(slot)
+    }
+
+    /// Whether the connection is read, and not paused.
+    #[inline]
+    pub(super) fn handles_packets(&self, slot: u32) -> bool {
         self.connections.get(slot).is_some_and(|connection| {
             connection.phase == Phase::Live && connection.pause == ReadPause::None
         })
@@ -42,9 +48,26 @@ impl Shard {
     /// Handles the complete packets at the start of `bytes`; how many bytes those were. It stops early when reading
     /// pauses or the connection closes. The driver gives the rest again, with what comes after it.
     pub fn handle_input(&mut self, now: Moment, slot: u32, bytes: &[u8]) -> usize {
-        let Some(connection) = self.connections.get(slot) else {
-            return 0;
-        };
+        let mut used = 0;
+        loop {
+            if !self.has_read_ahead(slot) || self.handle_buffered_packets(now, slot) {
+                used += self.handle_packets(now, slot, &bytes[used..]);
+            }
+            let Some(ahead) = self.read_ahead(now, slot, &bytes[used..]) else {
+                return used;
+            };
+            used += ahead;
+            // An acknowledgement or a full buffer may have ended the pause.
+            if !self.handles_packets(slot) {
+                return used;
+            }
+        }
+    }
+
+    /// The protocol version of a connection, and its largest packet.
+    #[inline]
+    pub(super) fn input_format(&self, slot: u32) -> Option<(Version, usize)> {
+        let connection = self.connections.get(slot)?;
         let writer = &connection.outbound.writer;
         let version = writer
             .options()
@@ -54,9 +77,17 @@ impl Shard {
         let max = self
             .settings
             .max_packet(space, self.cluster.has_mqtt5(), writer.is_mqtt5());
+        Some((version, max))
+    }
+
+    /// Handles complete packets until the connection pauses, and returns their length.
+    pub(super) fn handle_packets(&mut self, now: Moment, slot: u32, bytes: &[u8]) -> usize {
+        let Some((version, max)) = self.input_format(slot) else {
+            return 0;
+        };
         self.last_publish.forget();
         let mut used = 0;
-        while self.wants_input(slot) {
+        while self.handles_packets(slot) {
             let outcome = match codec::frame(bytes.get(used..).unwrap_or_default(), max) {
                 Ok(None) => break,
                 Ok(Some(frame)) => match self.handle_frame(now, slot, &frame, version) {
@@ -80,15 +111,21 @@ impl Shard {
             }
             self.close_slow_consumers(now);
         }
-        if used > 0
-            && let Some(connection) = self.connections.get_mut(slot)
-        {
+        if used > 0 {
+            self.finish_input(now, slot);
+        }
+        used
+    }
+
+    /// Called after packets of a connection were read.
+    #[inline]
+    pub(super) fn finish_input(&mut self, now: Moment, slot: u32) {
+        if let Some(connection) = self.connections.get_mut(slot) {
             connection.last_input = now;
             if connection.persistent.is_some() {
                 self.send_session_updates(now, slot);
             }
         }
-        used
     }
 
     /// PUBLISH and PUBACK are nearly all traffic, so they skip the general decoder.
@@ -111,11 +148,26 @@ impl Shard {
     }
 
     #[inline(never)]
-    fn handle_packet(&mut self, now: Moment, slot: u32, packet: &Packet<'_>) -> PacketOutcome {
+    pub(super) fn handle_packet(
+        &mut self,
+        now: Moment,
+        slot: u32,
+        packet: &Packet<'_>,
+    ) -> PacketOutcome {
         match packet {
             Packet::Publish(publish) => return self.publish(now, slot, publish),
-            Packet::Subscribe(subscribe) => return self.subscribe(now, slot, subscribe),
-            Packet::Unsubscribe(unsubscribe) => return self.unsubscribe(now, slot, unsubscribe),
+            Packet::Subscribe(subscribe) => {
+                return match self.order_subscribe(now, slot, subscribe) {
+                    Ok(()) => self.subscribe(now, slot, subscribe),
+                    Err(outcome) => outcome,
+                };
+            }
+            Packet::Unsubscribe(unsubscribe) => {
+                return match self.order_unsubscribe(now, slot, unsubscribe) {
+                    Ok(()) => self.unsubscribe(now, slot, unsubscribe),
+                    Err(outcome) => outcome,
+                };
+            }
             Packet::Puback(id) => self.handle_last_ack(now, slot, *id, AwaitedAck::Puback),
             Packet::Pubrec(id) => self.handle_pubrec(now, slot, *id),
             Packet::Pubrel(id) => self.handle_pubrel(now, slot, *id),
@@ -182,6 +234,7 @@ impl Shard {
         for key in connection.take_held() {
             self.confirm_session(now, key);
         }
+        self.schedule_read_ahead(now, slot);
         self.break_deadlock(now, slot);
         self.skip_overdue_publishes(now, slot);
         self.end_long_pause(now, slot);

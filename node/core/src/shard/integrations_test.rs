@@ -9,6 +9,7 @@ use crate::{
     },
     ids::{LogPosition, SpaceId},
     state::{
+        catalog::{FULL_QUEUE_LABEL, HOLD_PUBLISHERS, Resource},
         integrations::{
             EncodedTarget, Integration, IntegrationRecord, IntegrationSettings, Integrations,
         },
@@ -187,4 +188,101 @@ fn a_message_that_a_backlog_refuses_after_its_admission_has_an_unknown_outcome()
         rig.shard.outbox().published,
         [(5, Err(ApiPublishError::Unavailable))]
     );
+}
+
+/// For each command: whether apply gives it to the spools, or else `None` for an append. Also the messages' requests.
+fn commands(rig: &mut Rig) -> (Vec<Option<bool>>, Vec<RequestId>) {
+    rig.shard.finish_round(rig.now);
+    let (mut kinds, mut ids) = (Vec::new(), Vec::new());
+    for request in rig.requests() {
+        match request {
+            ControlRequest::Append { .. } => kinds.push(None),
+            ControlRequest::Publish { id, message } => {
+                kinds.push(Some(message.spooled_at.is_some()));
+                ids.push(id);
+            }
+            _ => {}
+        }
+    }
+    (kinds, ids)
+}
+
+fn apply(rig: &mut Rig, ids: &[RequestId]) {
+    for id in ids.iter().copied() {
+        let outcome = Outcome::Unchanged;
+        rig.event(ShardEvent::PublishResult { id, outcome });
+    }
+}
+
+#[test]
+fn with_data_groups_messages_follow_an_unanswered_retained_one_without_a_pause() {
+    for id in [0, 1] {
+        let (mut rig, _) = rig(device().space, false);
+        rig.event(ShardEvent::TrackAppends(true));
+        let conn = rig.client(device(), "gateway");
+        for number in 0..6 {
+            let topic = ["$me/device/state", "$me/device/events"][usize::from(number % 2)];
+            rig.send(conn, &publish(topic, b"x", id * (number + 1), false));
+        }
+        let (kinds, ids) = commands(&mut rig);
+        assert_eq!(kinds, [Some(true); 6]);
+        apply(&mut rig, &ids);
+        assert_eq!(rig.read(conn).len(), usize::from(6 * id));
+        rig.send(conn, &publish("$me/device/events", b"x", id, false));
+        assert_eq!(commands(&mut rig).0, [None]);
+    }
+}
+
+#[test]
+fn a_publisher_that_always_has_a_message_in_flight_returns_to_appends() {
+    let (mut rig, _) = rig(device().space, false);
+    rig.event(ShardEvent::TrackAppends(true));
+    let conn = rig.client(device(), "gateway");
+    rig.send(conn, &publish("$me/device/state", b"x", 0, false));
+    let (event, mut last) = (
+        publish("$me/device/events", b"x", 0, false),
+        commands(&mut rig).1,
+    );
+    for _ in 0..1_024 {
+        rig.send(conn, &event);
+        apply(&mut rig, &last);
+        last = commands(&mut rig).1;
+    }
+    assert_eq!(rig.feed(conn, &event), 0);
+    apply(&mut rig, &last);
+    rig.send(conn, &event);
+    assert_eq!(commands(&mut rig).0, [None]);
+}
+
+/// Appends would be stored while the PUBACK waits, and again after each reconnect.
+#[test]
+fn under_hold_spools_get_nothing_of_a_publisher_before_its_queues_do() {
+    let mut routes = Routes::default();
+    routes.set_queued(broker().space, &filter("queued"), true);
+    let mut table = Arc::unwrap_or_clone(table(1, Vec::new(), routes));
+    add_integration(&mut table, broker().space, false);
+    let mut holding = Resource::broker(id("broker"), "folder".parse().unwrap(), "b");
+    let labels = &mut holding.settings.labels;
+    labels.insert(FULL_QUEUE_LABEL.into(), HOLD_PUBLISHERS.into());
+    table.catalog.create(holding).unwrap();
+    let mut rig = Rig::new(1, Limits::default(), Arc::new(table));
+    let conn = rig.client(broker(), "p");
+    rig.send(
+        conn,
+        &[
+            publish("queued", b"x", 1, false),
+            publish("other", b"x", 2, false),
+        ]
+        .concat(),
+    );
+    let (kinds, ids) = commands(&mut rig);
+    assert_eq!(kinds, [Some(true); 2]);
+
+    rig.event(ShardEvent::PublishBlocked { id: ids[0] });
+    let next = publish("queued", b"x", 3, false);
+    for id in ids {
+        assert_eq!(rig.feed(conn, &next), 0, "control has no memory for it");
+        apply(&mut rig, &[id]);
+    }
+    rig.send(conn, &next);
 }

@@ -49,6 +49,10 @@ impl Shard {
             self.resume(now, slot, ReadPause::Rate);
         }
         self.allow_overdraft(now, slot);
+        // The client has given up waiting. It may resend under another client ID, and this connection must not store a second copy.
+        if self.has_read_ahead(slot) && self.may_wait_for_room(slot) {
+            self.hurry_closed_client(now, slot);
+        }
     }
 
     /// Handles that the socket ended or failed. The slot is in use until [`Self::forget`].
@@ -243,7 +247,7 @@ impl Shard {
             });
         }
         self.counters.inflight_in -= connection.unanswered.len() as u64;
-        let unanswered: Vec<PublishWait> = connection.unanswered.clear().collect();
+        let unanswered = connection.unanswered.clear(&mut self.fingerprints);
         self.outbox.mark_dirty(slot, connection);
         for state in unanswered {
             match state {
@@ -257,6 +261,7 @@ impl Shard {
                 PublishWait::Log(key) => drop(self.requests.take(RequestId(key))),
             }
         }
+        self.discard_read_ahead(slot);
         self.unsubscribe_all(slot);
         self.end_membership(slot);
         self.counters.dropped(DropReason::SessionEnded, lost);

@@ -38,6 +38,7 @@ mod monitoring_message;
 mod node_suspension;
 mod outbox;
 mod output;
+mod own_messages;
 mod parked_messages;
 mod paths;
 mod pending_requests;
@@ -48,6 +49,7 @@ mod publish_quota;
 mod publisher_acks;
 mod publisher_deadlock;
 mod publisher_waits;
+mod read_ahead;
 mod revocation;
 mod schedule;
 mod send_to_receivers;
@@ -111,6 +113,8 @@ mod publisher_waits_test;
 #[cfg(test)]
 mod queue_order_test;
 #[cfg(test)]
+mod read_ahead_test;
+#[cfg(test)]
 mod revoke_test;
 #[cfg(test)]
 mod rights_model;
@@ -139,7 +143,7 @@ use crate::{
     ids::{Incarnation, ShardId},
     limits::Limits,
     protocol::{reason::CloseReason, topic::HashKey},
-    session::Pool,
+    session::{Fingerprints, Pool},
     time::Moment,
 };
 
@@ -176,6 +180,7 @@ use log_credit::LogCredit;
 use message_encoder::MessageEncoder;
 use pending_requests::PendingRequests;
 use publish::LastPublish;
+use read_ahead::ReadAhead;
 use schedule::Schedule;
 use settings::ShardSettings;
 use streams::ShardStreams;
@@ -206,6 +211,8 @@ pub struct Shard {
     new_system_subscriptions: NewSystemSubscriptions,
     confirmations: Confirmations,
     requests: PendingRequests,
+    fingerprints: Fingerprints,
+    read_ahead: ReadAhead,
     log_credit: LogCredit,
     groups: ShardGroups,
     streams: ShardStreams,
@@ -242,6 +249,8 @@ impl Shard {
             schedule: Schedule::new(),
             new_system_subscriptions: NewSystemSubscriptions::default(),
             confirmations: Confirmations::default(),
+            fingerprints: Fingerprints::new(hash),
+            read_ahead: ReadAhead::new(shards),
             log_credit: LogCredit::new(shards),
             requests: PendingRequests::new(hash),
             groups: ShardGroups::default(),
@@ -340,6 +349,7 @@ impl Shard {
             ShardEvent::PublishResult { id, outcome } => {
                 self.handle_publish_result(now, id, outcome)
             }
+            ShardEvent::PublishBlocked { id } => self.handle_publish_blocked(id),
             ShardEvent::SessionLost { conn, epoch, why } => {
                 self.handle_session_lost(now, conn, epoch, why)
             }
@@ -349,13 +359,17 @@ impl Shard {
             ShardEvent::PredecessorLogged { conn, index } => {
                 self.handle_predecessor_logged(conn, index)
             }
-            ShardEvent::HandoverEnded { conn, kept } => {
-                self.handle_handover_ended(now, conn, &kept)
+            ShardEvent::HandoverEnded { conn, session } => {
+                self.handle_handover_ended(now, conn, session)
             }
             ShardEvent::DeviceOffline(principal) => {
                 self.outbox
                     .notes
                     .push(ClientActivity::DeviceOffline(principal));
+            }
+            ShardEvent::DeviceChanged(principal) => {
+                let note = ClientActivity::DeviceChanged(principal);
+                self.outbox.notes.push(note);
             }
             ShardEvent::SubscriptionsUnchanged { id } => self.handle_subscriptions_unchanged(id),
             ShardEvent::NoRoomForRetained { id } => self.handle_no_room_for_retained(now, id),

@@ -20,7 +20,7 @@ use crate::{
         reason::{CloseReason, DropReason},
         topic::{self, TopicName},
     },
-    session::{ControlPacket, PublishRefusal, PublishWait, Reply},
+    session::{ControlPacket, MessageContent, PublishRefusal, PublishWait, Reply},
     shard::{
         ClientActivity, ProtocolViolation, Shard,
         appends::PublishSource,
@@ -64,6 +64,15 @@ impl<'a> IncomingPublish<'a> {
     #[inline]
     fn reply(&self) -> Reply {
         Reply::to(self.qos, self.packet_id)
+    }
+
+    #[inline]
+    fn content(&self) -> MessageContent<'a> {
+        MessageContent {
+            topic: self.topic,
+            retain: self.retain,
+            body: self.body,
+        }
     }
 
     /// Whether a reason code can refuse it.
@@ -262,6 +271,11 @@ impl Shard {
         if is_large && !publish.can_be_refused(connection) {
             return Err(self.refuse_large(now, slot, publish, max));
         }
+        if let (QoS::AtLeastOnce, Some(id)) = (publish.qos, publish.packet_id)
+            && (connection.unanswered).is_resend(id, publish.content(), &self.fingerprints)
+        {
+            return Err(PacketOutcome::Done);
+        }
         if publish.qos == QoS::ExactlyOnce
             && let Some(id) = publish.packet_id
         {
@@ -329,7 +343,8 @@ impl Shard {
                 .notes
                 .push(ClientActivity::PublishIgnored { slot, topic });
             if publish.qos != QoS::AtMostOnce {
-                self.answer_in_order(now, slot, publish.reply(), PublishWait::EarlierAnswers);
+                let state = PublishWait::EarlierAnswers;
+                self.answer_in_order(now, slot, (publish, publish.reply()), state);
             }
             return PacketOutcome::Done;
         }
@@ -337,6 +352,24 @@ impl Shard {
             .notes
             .push(ClientActivity::PublishDenied { slot, topic });
         PacketOutcome::Close(CloseReason::NotAuthorized)
+    }
+
+    /// Handles a PUBLISH without a topic alias if it repeats a message that the connection has published. Returns whether it does.
+    pub(super) fn absorb_resend(&mut self, now: Moment, slot: u32, packet: &Publish<'_>) -> bool {
+        let (Some(connection), Some(id)) = (self.connections.get(slot), packet.packet_id) else {
+            return false;
+        };
+        if packet.qos == QoS::ExactlyOnce {
+            let is_repeated = connection.unanswered.is_repeated(id);
+            if is_repeated {
+                self.answer_repeated(now, slot, id);
+            }
+            return is_repeated;
+        }
+        let mut scratch = Vec::new();
+        let body = BodyRef::new(packet.payload, packet.properties, &mut scratch);
+        let content = IncomingPublish::new(packet, packet.topic, body).content();
+        (connection.unanswered).is_resend(id, content, &self.fingerprints)
     }
 
     /// Answers a publish that came before [MQTT-4.3.3-2].
@@ -413,7 +446,7 @@ impl Shard {
         self.outbox
             .notes
             .push(ClientActivity::PublishRefused { slot, topic, why });
-        self.answer_in_order(now, slot, publish.reply().refused(why), state);
+        self.answer_in_order(now, slot, (publish, publish.reply().refused(why)), state);
         true
     }
 
@@ -457,17 +490,22 @@ impl Shard {
             self.pause(now, slot, ReadPause::Link);
             return PacketOutcome::Stop;
         }
-        if receivers.is_queued
-            && publish.qos != QoS::AtMostOnce
-            && let Err(outcome) = self.await_credit(now, slot)
-        {
+        let is_queued = receivers.is_queued && publish.qos != QoS::AtMostOnce;
+        if is_queued && let Err(outcome) = self.await_credit(now, slot) {
             return outcome;
         }
         if let Err(outcome) = self.await_spools(now, slot, (receivers.groups, topic), publish.qos) {
             return outcome;
         }
-        if has_paths && let Err(outcome) = self.await_logged(now, slot, receivers) {
+        if has_paths && let Err(outcome) = self.await_predecessor(now, slot, receivers) {
             return outcome;
+        }
+        let mut tail = None;
+        if is_queued || receivers.groups != GroupMatch::None {
+            match self.order_stored_copies(now, slot, receivers, publish.qos) {
+                Ok(next) => tail = next,
+                Err(outcome) => return outcome,
+            }
         }
         if permit.retention() == Retention::IfRetain {
             if has_paths
@@ -495,6 +533,7 @@ impl Shard {
             requester: Requester::Publish(self.connections.reference(slot), number),
             receivers,
             same_topic: last.is_some_and(|last| last.version == self.subscriptions.version()),
+            is_spooled_by_apply: tail.is_some() && receivers.groups != GroupMatch::None,
         };
         let waiting = match self.send_to_receivers(now, Some(space_number), &sent) {
             Ok(waiting) => waiting,
@@ -504,6 +543,11 @@ impl Shard {
             receivers: wanted,
             version: self.subscriptions.version(),
         });
+        if tail.is_some()
+            && let Some(connection) = self.connections.get_mut(slot)
+        {
+            connection.paths.get_or_insert_default().tail = tail;
+        }
         if let (None, Reply::Puback(id)) = (waiting, publish.reply())
             && self
                 .connections
@@ -511,9 +555,9 @@ impl Shard {
                 .is_some_and(|connection| connection.unanswered.is_empty())
         {
             self.send_puback(now, slot, id);
-        } else if publish.qos != QoS::AtMostOnce {
+        } else if publish.qos != QoS::AtMostOnce || waiting.is_some() {
             let state = waiting.map_or(PublishWait::EarlierAnswers, PublishWait::Receivers);
-            self.answer_in_order(now, slot, publish.reply(), state);
+            self.answer_in_order(now, slot, (publish, publish.reply()), state);
         }
         PacketOutcome::Done
     }
@@ -549,22 +593,20 @@ impl Shard {
             // A permit has no such topic.
             Err(error) => return self.refuse(slot, ProtocolViolation::Topic(error)),
         };
-        let bit = self.settings.topic_bit(permit.topic());
         let of = self.connections.reference(slot);
-        // Apply gives it to its spools. Appends can take another log, or pass it while a full queue holds it.
-        let is_spooled = groups != GroupMatch::None && self.cluster.has_level_10();
-        if is_spooled && self.groups.has_unanswered_appends(of) {
-            self.pause(now, slot, ReadPause::LogAnswer);
-            return PacketOutcome::Stop;
-        }
-        let can_be_passed = self.groups.tracks_appends() || self.holds_publishers(slot);
+        let tail = match self.order_logged_message(now, slot, groups) {
+            Ok(tail) => tail,
+            Err(outcome) => return outcome,
+        };
         let Some(connection) = self.connections.get_mut(slot) else {
             return PacketOutcome::Stop;
         };
-        if changes_path || can_be_passed {
+        if changes_path {
             let paths = connection.paths.get_or_insert_default();
-            paths.add_logged(if changes_path { bit } else { 0 });
-            paths.is_spooling |= is_spooled && can_be_passed;
+            paths.add_logged(self.settings.topic_bits(permit.topic()));
+        }
+        if tail.is_some() {
+            connection.paths.get_or_insert_default().tail = tail;
         }
         let number = connection.unanswered.next_number();
         let message = LoggedPublish {
@@ -581,17 +623,30 @@ impl Shard {
         };
         let id = self.requests.add(PendingRequest::Publish(of, number));
         self.send_by_log(now, id, (PublishSource::Connection(slot), groups), message);
-        self.answer_in_order(now, slot, publish.reply(), PublishWait::Log(id.0));
+        self.answer_in_order(
+            now,
+            slot,
+            (publish, publish.reply()),
+            PublishWait::Log(id.0),
+        );
         PacketOutcome::Done
     }
 
     /// Puts a message behind those whose PUBACK or PUBREC is due before. Stops reading a client that has as many
     /// unanswered messages as it may.
-    fn answer_in_order(&mut self, now: Moment, slot: u32, reply: Reply, state: PublishWait) {
+    fn answer_in_order(
+        &mut self,
+        now: Moment,
+        slot: u32,
+        (publish, reply): (&IncomingPublish<'_>, Reply),
+        state: PublishWait,
+    ) {
         let Some(connection) = self.connections.get_mut(slot) else {
             return;
         };
-        connection.unanswered.push(reply, state);
+        let fingerprint =
+            matches!(reply, Reply::Puback(_)).then(|| self.fingerprints.take(publish.content()));
+        connection.unanswered.push(reply, state, fingerprint);
         self.counters.inflight_in += 1;
         if state == PublishWait::EarlierAnswers {
             self.acknowledge(now, slot);

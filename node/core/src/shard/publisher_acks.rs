@@ -114,7 +114,7 @@ impl Shard {
         };
         let idle = connection.outbound.is_idle();
         let mut written = 0;
-        while let Some(reply) = connection.unanswered.pop() {
+        while let Some(reply) = connection.unanswered.pop(&mut self.fingerprints) {
             self.counters.inflight_in -= 1;
             let writer = &mut connection.outbound.writer;
             match reply {
@@ -143,12 +143,17 @@ impl Shard {
         }
         let room =
             connection.unanswered.len() < usize::from(self.settings.limits.max_inbound_inflight);
+        let paths = connection.paths.as_deref_mut();
+        let has_tail_ended = paths.is_some_and(|paths| paths.end_tail(&connection.unanswered));
         if written > 0 {
             self.outbox.mark_dirty(slot, connection);
             self.handle_new_output(now, slot, idle);
         }
         if room {
             self.resume(now, slot, ReadPause::Inflight);
+        }
+        if has_tail_ended {
+            self.resume(now, slot, ReadPause::LogAnswer);
         }
         self.finish_drain(now, slot);
     }

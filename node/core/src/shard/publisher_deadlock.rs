@@ -1,7 +1,7 @@
 //! Keeps clients that publish to each other from blocking each other, in a space whose publishers wait for full queues.
 //!
-//! Each client could wait for room in the other's queue, while its own acknowledgements are unread behind its
-//! publishes. So the broker goes on reading the client, but skips its publishes: at once if its own queue is full, and after a while if
+//! Each client could wait for room in the other's queue, while its own acknowledgements are behind more publishes than
+//! [`super::read_ahead`] buffers. So the broker goes on reading the client, but skips its publishes: at once if its own queue is full, and after a while if
 //! there is anything in it. Once it has worked off its queue, or after a time-out, it is closed, and sends again what
 //! was not answered.
 
@@ -39,7 +39,7 @@ impl Shard {
             })
     }
 
-    /// Reads a client on without its publishes, if others may wait for it. Called when reading pauses, when the
+    /// Reads a client on without its publishes, if others may wait for it. Called when reading pauses or stops, when the
     /// client's queue gets full, and by its timer.
     pub(super) fn break_deadlock(&mut self, now: Moment, slot: u32) {
         // Not for every pause: a client that publishes right behind its SUBSCRIBE would be closed each time that it
@@ -48,6 +48,7 @@ impl Shard {
         if !self.connections.get(slot).is_some_and(has_queue)
             || !self.may_wait_for_room(slot)
             || !self.holds_publishers(slot)
+            || self.may_read_ahead(slot)
         {
             return;
         }
@@ -88,7 +89,7 @@ impl Shard {
     #[cold]
     pub(super) fn is_read_without_publishes(&self, slot: u32) -> bool {
         let skips = |connection| Self::skips_publishes(connection, &self.groups, slot);
-        self.wants_input(slot) && self.connections.get(slot).is_some_and(skips)
+        self.handles_packets(slot) && self.connections.get(slot).is_some_and(skips)
     }
 
     #[inline]

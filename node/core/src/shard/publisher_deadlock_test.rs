@@ -51,11 +51,40 @@ fn begin_with(messages: usize, edit: impl FnOnce(&mut RoutingTable)) -> (Rig, Ho
     (rig, home)
 }
 
-/// Three publishes, one more than may be unanswered, and an acknowledgement behind them.
+/// Sends more publishes than may be unanswered or are read ahead, and an acknowledgement behind them.
 fn send(rig: &mut Rig, conn: ConnId) -> usize {
-    let publishes = [1, 2, 3].map(|id| publish_at(Q2, "t", b"x", id, false));
-    let bytes = [publishes.concat(), puback(1)].concat();
-    bytes.len() - rig.feed(conn, &bytes)
+    send_before_ack(rig, conn, 8)
+}
+
+/// Returns how many bytes stay unread.
+fn send_before_ack(rig: &mut Rig, conn: ConnId, publishes: u16) -> usize {
+    let publishes =
+        (1..=publishes).flat_map(|id| publish_at(Q2, "t", &vec![0; 200_000], id, false));
+    let bytes = Vec::from_iter(publishes.chain(puback(1)));
+    let used = rig.feed(conn, &bytes);
+    rig.pass(Duration::from_millis(512));
+    bytes.len() - used - rig.feed(conn, &bytes[used..])
+}
+
+fn has_consumed(requests: &[ControlRequest]) -> bool {
+    requests.iter().any(|request| {
+        matches!(
+            request,
+            ControlRequest::UpdateSession {
+                update: SessionUpdate::Consume(1),
+                ..
+            }
+        )
+    })
+}
+
+#[test]
+fn a_client_with_a_full_queue_keeps_its_connection_while_it_is_read_ahead() {
+    let (mut rig, home) = begin(200);
+    assert_eq!(send_before_ack(&mut rig, home.conn, 7), 0);
+    assert!(has_consumed(&rig.requests()));
+    rig.pass(2 * A_WHILE);
+    assert_eq!(rig.is_closed(home.conn), None);
 }
 
 fn stores(requests: &[ControlRequest]) -> usize {
@@ -69,11 +98,7 @@ fn a_client_with_a_full_queue_is_read_on_without_its_publishes_and_closed_later(
     assert_eq!(send(&mut rig, home.conn), 0, "all is read");
     let requests = rig.requests();
     assert_eq!(stores(&requests), 2);
-    let is_consumed = |request: &ControlRequest| {
-        let update = SessionUpdate::Consume(1);
-        matches!(request, ControlRequest::UpdateSession { update: of, .. } if *of == update)
-    };
-    assert!(requests.iter().any(is_consumed), "{requests:?}");
+    assert!(has_consumed(&requests));
     assert_eq!(rig.is_closed(home.conn), None);
     rig.pass(A_WHILE);
     assert_eq!(rig.is_closed(home.conn), Some(CloseReason::Overload));
@@ -86,8 +111,7 @@ fn a_full_spool_does_not_hide_the_acknowledgements_of_a_full_queue() {
         let (mut rig, home) = begin_with(messages, |table| {
             add_integration(table, broker().space, true);
         });
-        let bytes = [publish("t", b"x", 1, false), puback(1)].concat();
-        assert_eq!(rig.feed(home.conn, &bytes) == bytes.len(), is_read);
+        assert_eq!(send(&mut rig, home.conn) == 0, is_read);
     }
 }
 

@@ -3,7 +3,7 @@
 //! While a session's queue is above its soft bound, the shard does not confirm messages for it, so that publishers keep
 //! its pace. But the same topics have other subscribers, and a client may be asleep. So publishers do not wait for a
 //! client
-//! - that has taken nothing for a while, until it has taken all that waited for it then;
+//! - that has taken nothing for a while, until it has taken all that waited for it then, and for as long as its backlog shrinks;
 //! - that is new and has acknowledged nothing yet: it may be the same client, reconnected;
 //! - that is not read itself, or two clients that publish to each other would block each other.
 //!

@@ -109,6 +109,24 @@ fn a_sleeper_that_wakes_has_to_take_what_waited_before_it_is_waited_for() {
 }
 
 #[test]
+fn a_client_that_catches_up_is_not_waited_for() {
+    let mut rig = Rig::with(tight());
+    let sleeper = rig.subscriber(broker(), "t", Q1);
+    let publisher = rig.client(broker(), "p");
+    fill(&mut rig, publisher, 1..=90);
+    rig.pass(IDLE_READER_DELAY + SLACK);
+    pubacks(&mut rig, publisher);
+    for round in 0..43 {
+        for id in 3 * round + 1..=3 * round + 3 {
+            rig.read(sleeper);
+            rig.send(sleeper, &puback(id));
+        }
+        fill(&mut rig, publisher, 1..=1);
+        assert_eq!(pubacks(&mut rig, publisher), 1, "round {round}");
+    }
+}
+
+#[test]
 fn who_takes_too_little_is_not_waited_for_without_end() {
     let mut rig = Rig::with(tight());
     let slow = rig.subscriber(broker(), "t", Q1);

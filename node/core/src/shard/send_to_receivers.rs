@@ -39,6 +39,8 @@ pub(super) struct LinkPublish<'a> {
     pub(super) receivers: RemoteReceivers,
     /// Whether the message that this shard delivered last had the same topic.
     pub(super) same_topic: bool,
+    /// Its spools get it from its command in the log, and not by appends; see [`super::paths`].
+    pub(super) is_spooled_by_apply: bool,
 }
 
 impl Shard {
@@ -57,7 +59,7 @@ impl Shard {
     ) -> Result<Option<u64>, topic::Error> {
         let (message, receivers) = (&publish.message, publish.receivers);
         let is_confirmed = message.qos != QoS::AtMostOnce;
-        let queued_topic = if is_confirmed && receivers.is_queued {
+        let logged_topic = if is_confirmed && receivers.is_queued || publish.is_spooled_by_apply {
             Some(TopicName::new(message.topic)?)
         } else {
             None
@@ -89,8 +91,8 @@ impl Shard {
         if let Some(space) = space {
             self.deliver(space, message, &mut here);
         }
-        let has_groups = receivers.groups != GroupMatch::None;
-        let has_other_receivers = !receivers.is_empty() || queued_topic.is_some() || has_groups;
+        let has_groups = receivers.groups != GroupMatch::None && !publish.is_spooled_by_apply;
+        let has_other_receivers = !receivers.is_empty() || logged_topic.is_some() || has_groups;
         if here.sessions == 0 && !has_other_receivers && !is_congested {
             self.counters.dropped(DropReason::NoSubscriber, 1);
         }
@@ -101,7 +103,16 @@ impl Shard {
             if !receivers.is_empty() {
                 self.outbox.send(&self.cluster, receivers, message);
             }
-            return Ok(None);
+            // A message at QoS 0 waits for the log alone.
+            return Ok(logged_topic.map(|topic| {
+                let key = (self.confirmations).expect(
+                    None,
+                    publish.requester,
+                    RemoteReceivers::default(),
+                );
+                self.send_to_queues(now, key, topic, publish);
+                key
+            }));
         }
 
         let key = self
@@ -110,7 +121,7 @@ impl Shard {
         if has_groups {
             self.send_to_groups(now, Some(key), publish);
         }
-        if let Some(topic) = queued_topic {
+        if let Some(topic) = logged_topic {
             self.send_to_queues(now, key, topic, publish);
         }
         let token = Some(ConfirmationToken::new(self.settings.id, key));
@@ -187,13 +198,14 @@ impl Shard {
         }
         self.counters.received[usize::from(message.qos.bits())] += 1;
         self.spend_credit(&message);
+        self.requests.set_topic(id, &message.topic);
         match groups {
             GroupMatch::None => self.request(ControlRequest::Publish { id, message }),
             _ => self.publish_after_others(id, message),
         }
     }
 
-    /// Puts a message into the log for persistent sessions.
+    /// Puts a message into the log for persistent sessions, and for spools if apply gives it to them.
     fn send_to_queues(
         &mut self,
         now: Moment,
@@ -202,7 +214,13 @@ impl Shard {
         publish: &LinkPublish<'_>,
     ) {
         let message = &publish.message;
-
+        let spooled_at = publish.is_spooled_by_apply.then(|| {
+            self.flush_appends();
+            (
+                self.cluster.wall_clock.read(now),
+                self.cluster.clock.read(now),
+            )
+        });
         let message = LoggedPublish {
             space: message.space,
             publisher: publish.publisher,
@@ -213,7 +231,7 @@ impl Shard {
             qos: message.qos,
             path: DeliveryPath::Links(message.as_of),
             packet_id: None,
-            spooled_at: None,
+            spooled_at,
         };
         let id = self.requests.add(PendingRequest::Enqueue(key));
         self.confirmations.expect_log(key, id);

@@ -115,8 +115,9 @@ impl ShardSettings {
         self.hash.hash_one(credential) as u32
     }
 
-    /// One of 64 bits for a topic, see [`super::paths`].
-    pub(super) fn topic_bit(&self, topic: &str) -> u64 {
-        1 << (self.hash.hash(topic.as_bytes()) >> 58)
+    /// The three bits of a topic in a Bloom filter of 64; see [`super::paths`].
+    pub(super) fn topic_bits(&self, topic: &str) -> u64 {
+        let hash = self.hash.hash(topic.as_bytes());
+        (1 << (hash & 63)) | (1 << ((hash >> 6) & 63)) | (1 << (hash >> 58))
     }
 }

@@ -455,7 +455,9 @@ impl Control {
                 running.end_command();
             }
             Effect::Answer { .. } => running.end_command(),
-            Effect::SlowSubscriber { session } => running.slow_subscriber = Some(*session),
+            Effect::SlowSubscriber { session } => running
+                .delayed_answers
+                .handle_long_queue(&context, *session),
             Effect::Gap {
                 incarnation,
                 lane,
@@ -497,7 +499,7 @@ impl Control {
                 incarnation,
                 principal,
             } if *incarnation == own => {
-                context.send_to_shard(ShardId(0), ShardEvent::DeviceOffline(*principal));
+                (running.device_reports).report_disconnect(&mut context, *principal);
             }
             Effect::Claimed {
                 incarnation,

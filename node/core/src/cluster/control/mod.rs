@@ -17,6 +17,7 @@ mod credit_requests;
 mod data_group_duties;
 mod data_group_inputs;
 mod delayed_answers;
+mod device_reports;
 mod dropped_messages;
 mod fence_cause;
 mod handovers;

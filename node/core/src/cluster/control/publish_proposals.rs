@@ -5,7 +5,7 @@
 //! connects again and repeats it, no queue gets it twice.
 //!
 //! All that a connection publishes by the log waits behind its first blocked message, so that the order stays. Other
-//! connections go on.
+//! connections go on. Beyond [`MAX_BYTES`], the shards stop reading the connections that have blocked messages.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -15,7 +15,7 @@ use std::{
 use crate::{
     cluster::{
         control::{Context, append_lanes::data_groups_of},
-        shard_messages::RequestId,
+        shard_messages::{RequestId, ShardEvent},
     },
     ids::{Epoch, Incarnation, LogPosition, ShardId},
     protocol::codec::QoS,
@@ -30,10 +30,9 @@ use crate::{
 
 /// All of them are checked this often, since nothing tells when a session ends or a space changes its label.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Bytes that may wait on a node: as many as in the proposer.
+/// Bytes that may wait on a node, as many as in the proposer. Messages that the shards have read already are kept beyond it.
 const MAX_BYTES: usize = crate::limits::PROPOSER_BYTES;
-/// A publisher whose message finds no room here, or none on the disks, is refused after this time, and then closed.
-/// Until then its acknowledgements are read: the full queue may be its own.
+/// A publisher whose message finds no room on the disks or in a data group is refused after this time, and then closed.
 const REFUSE_AFTER: Duration = Duration::from_secs(10);
 
 /// What a message waits for.
@@ -60,9 +59,8 @@ pub(super) struct BlockedPublishes {
 #[derive(Debug, Default)]
 struct BlockedConnection {
     messages: VecDeque<(ShardId, RequestId, LoggedPublish)>,
-    /// The first message that [`MAX_BYTES`] had no room for, and when it is refused. Those behind it are dropped: the
-    /// connection will be closed.
-    refused: Option<(Moment, ShardId, RequestId)>,
+    /// Its key in [`BlockedPublishes::blocked_by`].
+    blocked_by: Option<BlockedBy>,
     /// When the first message is refused, if it waits for the disks or a data group.
     storage_deadline: Option<Moment>,
 }
@@ -77,7 +75,7 @@ impl BlockedPublishes {
     ) {
         let blocked_by = match message.publisher {
             Publisher::Session(epoch) if self.connections.contains_key(&epoch) => {
-                return self.push(context.now, epoch, (shard, id, message));
+                return self.push(context, epoch, (shard, id, message));
             }
             _ => blocked_by(context, &message),
         };
@@ -93,7 +91,7 @@ impl BlockedPublishes {
                     self.next_check = context.now + CHECK_INTERVAL;
                 }
                 self.set_blocked_by(context.now, blocked_by, epoch);
-                self.push(context.now, epoch, (shard, id, message));
+                self.push(context, epoch, (shard, id, message));
             }
             // A call of the API does not wait.
             (Some(_), Publisher::Api(_)) => {
@@ -105,6 +103,7 @@ impl BlockedPublishes {
     fn set_blocked_by(&mut self, now: Moment, blocked_by: BlockedBy, epoch: Epoch) {
         self.blocked_by.insert((blocked_by, epoch));
         let connection = self.connections.entry(epoch).or_default();
+        connection.blocked_by = Some(blocked_by);
         connection.storage_deadline = match blocked_by {
             BlockedBy::Disks | BlockedBy::DataGroup => {
                 connection.storage_deadline.or(Some(now + REFUSE_AFTER))
@@ -113,17 +112,17 @@ impl BlockedPublishes {
         };
     }
 
-    fn push(&mut self, now: Moment, epoch: Epoch, message: (ShardId, RequestId, LoggedPublish)) {
+    fn push(
+        &mut self,
+        context: &mut Context<'_>,
+        epoch: Epoch,
+        message: (ShardId, RequestId, LoggedPublish),
+    ) {
+        self.bytes += bytes(&message.2);
+        if self.bytes > MAX_BYTES {
+            context.send_to_shard(message.0, ShardEvent::PublishBlocked { id: message.1 });
+        }
         let connection = self.connections.entry(epoch).or_default();
-        if connection.refused.is_some() {
-            return;
-        }
-        let bytes = bytes(&message.2);
-        if self.bytes + bytes > MAX_BYTES {
-            connection.refused = Some((now + REFUSE_AFTER, message.0, message.1));
-            return;
-        }
-        self.bytes += bytes;
         connection.messages.push_back(message);
     }
 
@@ -140,7 +139,9 @@ impl BlockedPublishes {
         let Some(connection) = self.connections.remove(&epoch) else {
             return;
         };
-        self.blocked_by.retain(|(_, of)| *of != epoch);
+        if let Some(by) = connection.blocked_by {
+            self.blocked_by.remove(&(by, epoch));
+        }
         for (shard, id, message) in connection.messages {
             self.bytes -= bytes(&message);
             if message.qos == QoS::AtMostOnce && !(context.disks_full && message.grows()) {
@@ -212,7 +213,7 @@ impl BlockedPublishes {
             if !connection.messages.is_empty() {
                 self.blocked_by.insert((by, epoch));
                 turns.push_back(epoch);
-            } else if connection.refused.is_none() {
+            } else {
                 self.connections.remove(&epoch);
             }
         }
@@ -222,12 +223,6 @@ impl BlockedPublishes {
     fn refuse_late(&mut self, context: &mut Context<'_>) {
         let never = Moment(u64::MAX);
         for connection in self.connections.values_mut() {
-            if let Some((at, shard, id)) = &mut connection.refused
-                && *at <= context.now
-            {
-                *at = never;
-                context.refuse_publish(*shard, *id, Refusal::Overloaded);
-            }
             if let Some(deadline) = &mut connection.storage_deadline
                 && *deadline <= context.now
                 && let Some((shard, id, message)) = connection.messages.front()
@@ -241,11 +236,8 @@ impl BlockedPublishes {
     /// The node shuts down: nobody can wait here any longer.
     pub(super) fn refuse_all(&mut self, context: &mut Context<'_>) {
         for connection in std::mem::take(self).connections.into_values() {
-            let first = connection.messages.front();
-            let first = first.map(|(shard, id, _)| (*shard, *id));
-            let first = first.or(connection.refused.map(|(_, shard, id)| (shard, id)));
-            if let Some((shard, id)) = first {
-                context.refuse_publish(shard, id, Refusal::Overloaded);
+            if let Some((shard, id, _)) = connection.messages.front() {
+                context.refuse_publish(*shard, *id, Refusal::Overloaded);
             }
         }
     }

@@ -41,11 +41,15 @@ struct Scenario {
 
 impl Scenario {
     fn begin() -> Self {
+        Self::with(TERMS)
+    }
+
+    fn with(limits: SessionLimits) -> Self {
         let (world, claim) = with_broker();
         let mut scenario = Self {
             world,
             subscriber: Claim {
-                session: Some(TERMS).into(),
+                session: Some(limits).into(),
                 ..claim.clone()
             },
             publisher: Epoch::default(),
@@ -234,20 +238,79 @@ fn a_publisher_goes_on_when_the_session_ends_or_the_space_holds_no_more() {
 
 #[test]
 fn a_connected_client_that_consumes_nothing_holds_publishers_for_a_second_once() {
-    let mut scenario = Scenario::begin();
+    let mut scenario = Scenario::with(SessionLimits {
+        messages: 6,
+        ..TERMS
+    });
     let epoch = scenario.claim(scenario.subscriber.clone());
+    scenario.publish("x/1");
+    scenario.answered();
     let first = scenario.publish("x/1");
     scenario.world.advance(900);
-    assert_eq!(scenario.answered(), [], "its queue is long");
+    assert_eq!(scenario.answered(), [], "its long queue has grown");
     scenario.world.advance(100);
     assert_eq!(scenario.answered(), [(first, true)]);
     let second = scenario.publish("x/1");
     assert_eq!(scenario.answered(), [(second, true)], "it was waited for");
     scenario.update(epoch, SessionUpdate::Consume(1));
+    scenario.publish("x/1");
+    scenario.answered();
     let third = scenario.publish("x/1");
     assert_eq!(scenario.answered(), [], "it goes on");
     scenario.world.advance(1_000);
     assert_eq!(scenario.answered(), [(third, true)]);
+}
+
+/// A subscriber that has returned to 200 of at most 640 messages, and how many it has consumed.
+struct Returned(Scenario, Epoch, u64);
+
+impl Returned {
+    fn begin() -> Self {
+        let mut scenario = Scenario::with(SessionLimits {
+            messages: 640,
+            ..TERMS
+        });
+        (0..200).for_each(|_| _ = scenario.publish("x/1"));
+        let epoch = scenario.claim(scenario.subscriber.clone());
+        Self(scenario, epoch, 0)
+    }
+
+    /// Half a second. Returns how many answers came at once.
+    fn round(&mut self, published: usize, consumed: u64) -> usize {
+        let Self(scenario, epoch, position) = self;
+        scenario.answered();
+        (0..published).for_each(|_| _ = scenario.publish("x/1"));
+        let answered = scenario.answered().len();
+        *position += consumed;
+        scenario.update(*epoch, SessionUpdate::Consume(*position));
+        scenario.world.advance(500);
+        answered
+    }
+}
+
+#[test]
+fn a_long_queue_delays_answers_only_while_it_grows() {
+    let mut returned = Returned::begin();
+    for _ in 0..10 {
+        assert_eq!(returned.round(5, 15), 5);
+    }
+    assert_eq!(
+        returned.round(60, 1),
+        20,
+        "the ceiling has followed it down"
+    );
+    assert_eq!(returned.0.answered(), []);
+    returned.round(0, 39);
+    assert_eq!(returned.0.answered().len(), 40, "it need not become short");
+}
+
+#[test]
+fn a_subscriber_that_has_fallen_behind_timers_delays_nothing_once_it_catches_up() {
+    let mut returned = Returned::begin();
+    let behind = Vec::from_iter((0..100).map(|_| returned.round(4, 1)));
+    assert_eq!(behind[80..], [0; 20]);
+    let catching_up = Vec::from_iter((0..60).map(|_| returned.round(4, 6)));
+    assert_eq!(catching_up[42..], [4; 18]);
 }
 
 #[test]
@@ -311,7 +374,7 @@ fn the_api_does_not_wait_and_neither_does_a_drain() {
 }
 
 #[test]
-fn a_publisher_for_whom_there_is_no_memory_left_is_closed_after_a_while() {
+fn a_publisher_for_whom_there_is_no_memory_left_is_stopped_and_loses_nothing() {
     let mut scenario = Scenario::begin();
     scenario.fill();
     let payload = Bytes::from(vec![0; PROPOSER_BYTES / 8]);
@@ -319,15 +382,21 @@ fn a_publisher_for_whom_there_is_no_memory_left_is_closed_after_a_while() {
     let last = (0..8)
         .map(|_| scenario.publish_by(by, "x/1", &payload))
         .last();
-    scenario.publish("x/1");
-    scenario.world.advance(9_000);
+    let events = scenario.world.nodes[0].events.iter();
+    let blocked = events.filter_map(|(_, event)| match event {
+        ShardEvent::PublishBlocked { id } => Some(id.0),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(blocked), Vec::from_iter(last));
+    scenario.world.advance(60_000);
+    assert_eq!(scenario.answered(), []);
+    scenario.label("");
+    scenario.world.advance(5_000);
+    let answered = scenario.answered();
     assert_eq!(
-        scenario.answered(),
-        [],
-        "its acknowledgements are read so long"
+        answered.iter().filter(|(_, is_taken)| *is_taken).count(),
+        10
     );
-    scenario.world.advance(2_000);
-    assert_eq!(scenario.answered(), [(last.unwrap(), false)], "once");
 }
 
 #[test]

@@ -19,6 +19,7 @@ use crate::{
             credit_requests::CreditRequests,
             data_group_duties::DataGroupDuties,
             delayed_answers::DelayedAnswers,
+            device_reports::DeviceReports,
             dropped_messages::DroppedMessages,
             leader_duties::LeaderDuties,
             local_interest::{InterestState, LocalInterest},
@@ -40,10 +41,7 @@ use crate::{
     },
     ids::{Epoch, Incarnation, Index, LogPosition, NodeSet, NodeSlot, ShardId, ShardSet},
     protocol::{reason::CloseReason, topic::HashKey},
-    state::{
-        persistent_sessions::SessionNumber,
-        replica::{Command, Delivery, FeatureLevel, Lane, Outcome},
-    },
+    state::replica::{Command, Delivery, FeatureLevel, Lane, Outcome},
     time::{Moment, Timing},
 };
 
@@ -97,10 +95,9 @@ pub(super) struct RunningIncarnation {
     pub(super) retained_scans: RetainedScans,
     pub(super) duties: LeaderDuties,
     pub(super) changed_queues: ChangedQueues,
+    pub(super) device_reports: DeviceReports,
     pub(super) dropped_messages: DroppedMessages,
     pub(super) delayed_answers: DelayedAnswers,
-    /// A session with a long queue that got the message whose answer comes next.
-    pub(super) slow_subscriber: Option<SessionNumber>,
     pub(super) blocked_publishes: BlockedPublishes,
     pub(super) credit_requests: CreditRequests,
     pub(super) spools: ConsumerAssignments,
@@ -141,9 +138,9 @@ impl RunningIncarnation {
             retained_scans: RetainedScans::default(),
             duties: LeaderDuties::default(),
             changed_queues: ChangedQueues::default(),
+            device_reports: DeviceReports::default(),
             dropped_messages: DroppedMessages::default(),
             delayed_answers: DelayedAnswers::default(),
-            slow_subscriber: None,
             blocked_publishes: BlockedPublishes::default(),
             credit_requests: CreditRequests::default(),
             spools: ConsumerAssignments::default(),
@@ -426,12 +423,9 @@ impl RunningIncarnation {
                 self.is_broken |= self.claims.handle_outcome(context, id, outcome).is_err();
             }
             ReplyTarget::Release => self.releases.handle_applied(),
-            ReplyTarget::Publish { shard, id } => match self.slow_subscriber {
-                Some(session) => self
-                    .delayed_answers
-                    .add(context, session, (shard, id, outcome)),
-                None => context.send_to_shard(shard, ShardEvent::PublishResult { id, outcome }),
-            },
+            ReplyTarget::Publish { shard, id } => {
+                self.delayed_answers.answer(context, (shard, id, outcome))
+            }
             ReplyTarget::Append { shard, id } => {
                 context.send_to_shard(shard, ShardEvent::AppendResult { id, outcome })
             }
@@ -467,7 +461,7 @@ impl RunningIncarnation {
 
     /// All effects of a command are handled.
     pub(super) fn end_command(&mut self) {
-        self.slow_subscriber = None;
+        self.delayed_answers.end_command();
         self.changed_queues.end_command();
     }
 
@@ -532,6 +526,7 @@ impl RunningIncarnation {
             self.blocked_publishes.refuse_all(context);
         }
         self.credit_requests.grant_due(context);
+        self.device_reports.repeat_outdated(context);
         self.changed_queues.send_portions(context);
         self.claims.yields = self.releases.is_waiting();
         self.claims
@@ -567,6 +562,7 @@ impl RunningIncarnation {
             subscribes,
             self.read_indexes.next_deadline(),
             self.claims.next_deadline(),
+            self.device_reports.next_deadline(),
             self.delayed_answers.next_deadline(),
             self.blocked_publishes.next_deadline(),
             self.append_lanes.next_deadline(),

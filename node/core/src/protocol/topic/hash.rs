@@ -29,6 +29,11 @@ impl HashKey {
     pub(crate) fn hash(self, bytes: &[u8]) -> u64 {
         SipHasher13::new_with_keys(self.first, self.second).hash(bytes)
     }
+
+    /// A hasher with 128 bits of output, for contents that count as equal if their hashes are.
+    pub(crate) fn wide_hasher(self) -> siphasher::sip128::SipHasher13 {
+        siphasher::sip128::SipHasher13::new_with_keys(self.first, self.second)
+    }
 }
 
 impl fmt::Debug for HashKey {

@@ -19,7 +19,7 @@ use crate::{
 
 pub(super) use connection_quota::ConnectionQuota;
 pub(super) use delayed_messages::{DelayedMessage, DelayedMessages, MessageSource};
-pub(super) use path_history::{PathDecision, PathHistory};
+pub(super) use path_history::{LoggedTail, PathDecision, PathHistory};
 pub(super) use slow_session::SlowSession;
 pub(super) use table::{ConnectionRef, Connections};
 

@@ -3,6 +3,7 @@
 
 use crate::{
     ids::{Index, NodeSet},
+    session::UnansweredPublishes,
     shard::cluster_view::RemoteReceivers,
 };
 
@@ -22,10 +23,20 @@ pub(in crate::shard) struct PathHistory {
     linked_to: RemoteReceivers,
     /// Whether any message went by the log.
     pub(in crate::shard) stores: bool,
-    /// Whether one that the log has not answered goes to spools, where the next append could overtake it.
-    pub(in crate::shard) is_spooling: bool,
+    pub(in crate::shard) tail: Option<LoggedTail>,
     /// The index of the last will or message of an earlier connection, and the nodes that are not known to have applied it.
     pub(in crate::shard) predecessor: (Index, NodeSet),
+}
+
+/// A connection's last message in the metadata log that an append to a spool could overtake, until it is acknowledged.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::shard) struct LoggedTail {
+    /// Its number in [`UnansweredPublishes`].
+    pub(in crate::shard) number: u32,
+    /// How many messages in a row, up to this one, took the log only to follow an earlier one.
+    pub(in crate::shard) followers: u16,
+    /// Control has no memory left for further blocked messages of the connection.
+    pub(in crate::shard) is_blocked: bool,
 }
 
 /// What a publish has to wait for before it may change the path of its topic.
@@ -40,9 +51,9 @@ pub(in crate::shard) enum PathDecision {
 }
 
 impl PathHistory {
-    /// Whether a message may go by the links; `topic` is its bit.
+    /// Whether a message may go by the links; `topic` has its bits.
     pub(in crate::shard) fn decide_links(&mut self, topic: u64) -> PathDecision {
-        if self.logged & topic == 0 {
+        if self.logged & topic != topic {
             PathDecision::Go
         } else if self.storing > 0 {
             PathDecision::AwaitStored
@@ -56,7 +67,7 @@ impl PathHistory {
 
     /// Whether a message may go by the log.
     pub(in crate::shard) fn decide_log(&mut self, topic: u64) -> PathDecision {
-        if self.linked & topic == 0 || self.linked_to.is_empty() {
+        if self.linked & topic != topic || self.linked_to.is_empty() {
             PathDecision::Go
         } else {
             PathDecision::AwaitTaken(self.linked_to)
@@ -82,8 +93,14 @@ impl PathHistory {
     /// The log has one of the messages, at this index if it is known.
     pub(in crate::shard) fn mark_logged(&mut self, index: Option<Index>) {
         self.storing = self.storing.saturating_sub(1);
-        self.is_spooling &= self.storing > 0;
         self.logged_at = self.logged_at.max(index.unwrap_or_default());
+    }
+
+    /// Forgets the tail once it is acknowledged, and returns whether it has just done so.
+    #[inline]
+    pub(in crate::shard) fn end_tail(&mut self, unanswered: &UnansweredPublishes) -> bool {
+        let ended = self.tail.take_if(|tail| !unanswered.contains(tail.number));
+        ended.is_some()
     }
 
     /// Every node has applied the messages by the log.

@@ -17,6 +17,8 @@ pub(in crate::shard) struct SlowSession {
     pub(in crate::shard) since: Moment,
     /// How many messages its client has to take before publishers wait for it (again).
     pub(in crate::shard) must_take: usize,
+    /// Its backlog when the client began to take these.
+    pub(in crate::shard) initial_backlog: Option<usize>,
     /// Once no answer waits for it: what it adds to the shard's unread bytes, and since when its client has read
     /// nothing.
     pub(in crate::shard) unread: Option<(Moment, usize)>,
@@ -44,8 +46,16 @@ impl Connection {
     pub(in crate::shard) fn handle_acknowledged(&mut self, now: Moment) {
         self.last_progress = now;
         self.outbound.unacked().restart_waiting(now);
-        if let Some(slow) = &mut self.slow {
-            slow.must_take = slow.must_take.saturating_sub(1);
+        let Some(slow) = self.slow.as_mut().filter(|slow| slow.must_take > 0) else {
+            return;
+        };
+        let backlog = || self.outbound.unacknowledged();
+        let initial = *slow.initial_backlog.get_or_insert_with(backlog);
+        slow.must_take -= 1;
+        if slow.must_take == 0 {
+            // A client that is catching up goes on without delaying its publishers.
+            slow.initial_backlog = Some(backlog()).filter(|left| (1..initial).contains(left));
+            slow.must_take = slow.initial_backlog.unwrap_or(0);
         }
     }
 

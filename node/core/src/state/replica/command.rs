@@ -579,7 +579,7 @@ pub struct LoggedPublish {
     /// repetition and is ignored.
     pub packet_id: Option<PacketId>,
     /// If apply also stores it for groups, integrations and streams, the time of its arrival by both clocks. From feature level 10 on, and
-    /// not with [`DeliveryPath::Links`].
+    /// with [`DeliveryPath::Links`] from level 11 on.
     pub spooled_at: Option<(WallTime, ClusterTime)>,
 }
 
@@ -600,7 +600,7 @@ pub enum DeliveryPath {
     Retain,
     /// Each node delivers it to connected subscribers when it applies the command.
     Log,
-    /// The log entry only fills the queues; connected subscribers get the message by links.
+    /// The log entry only stores the message; connected subscribers get the message by links.
     /// The position is that up to which the publisher's node knew all
     /// subscriptions: both ways go by it, so that a session that changes a subscription meanwhile gets the message
     /// once.

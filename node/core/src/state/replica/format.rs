@@ -22,6 +22,7 @@ enum StoredPath {
     Links(LogPosition),
     RetainAndSpool((WallTime, ClusterTime)),
     LogAndSpool((WallTime, ClusterTime)),
+    LinksAndSpool(LogPosition, (WallTime, ClusterTime)),
 }
 
 impl Serialize for LoggedPublish {
@@ -41,7 +42,8 @@ impl Serialize for LoggedPublish {
             (DeliveryPath::Retain, Some(at)) => StoredPath::RetainAndSpool(at),
             (DeliveryPath::Log, None) => StoredPath::Log,
             (DeliveryPath::Log, Some(at)) => StoredPath::LogAndSpool(at),
-            (DeliveryPath::Links(as_of), _) => StoredPath::Links(as_of),
+            (DeliveryPath::Links(as_of), None) => StoredPath::Links(as_of),
+            (DeliveryPath::Links(as_of), Some(at)) => StoredPath::LinksAndSpool(as_of, at),
         };
         let qos = StoredQos::new(*qos, body.metadata.as_deref());
         (space, publisher, topic, &body.payload, qos, path, packet_id).serialize(serializer)
@@ -58,6 +60,7 @@ impl<'de> Deserialize<'de> for LoggedPublish {
             StoredPath::Log => (DeliveryPath::Log, None),
             StoredPath::LogAndSpool(at) => (DeliveryPath::Log, Some(at)),
             StoredPath::Links(as_of) => (DeliveryPath::Links(as_of), None),
+            StoredPath::LinksAndSpool(as_of, at) => (DeliveryPath::Links(as_of), Some(at)),
         };
         let (qos, metadata) = StoredQos::into_parts(qos);
         let body = Body { payload, metadata };

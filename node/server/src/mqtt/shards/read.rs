@@ -78,6 +78,11 @@ impl Driver {
                 ReadOutcome::Drained if self.core.is_taken_over(slot) => self.relist(slot),
                 ReadOutcome::Drained => {}
                 ReadOutcome::Paused => {}
+                // Core has not handled all packets before the end yet.
+                ReadOutcome::Lost(CloseReason::IoError) if self.core.is_reading_ahead(slot) => {
+                    (conn.state.peer_ended, conn.state.read_closed) = (true, true);
+                    self.core.handle_peer_closed(self.now, slot);
+                }
                 ReadOutcome::Lost(why) => {
                     conn.state.lost = Some(why);
                     self.lost.push(slot);
@@ -328,6 +333,9 @@ fn feed_plain(core: &mut Shard, conn: &mut Conn, now: Moment, slot: u32, bytes: 
 /// Gives core what waits.
 fn feed_rest(core: &mut Shard, conn: &mut Conn, now: Moment, slot: u32) {
     let Some(rest) = conn.rest.as_mut().filter(|rest| !rest.plain.is_empty()) else {
+        if core.has_read_ahead(slot) {
+            core.handle_input(now, slot, &[]);
+        }
         return;
     };
     rest.at += core.handle_input(now, slot, &rest.plain[rest.at..]);

@@ -23,7 +23,7 @@ use crate::{
 /// a message that differs only in its body is as permitted, and has the same receivers.
 pub(super) struct LastPublish<'a> {
     message: &'a LoggedPublish,
-    /// Only if apply delivers the message.
+    /// Only if apply delivers the message, or gives it to spools.
     client: Option<SessionKey>,
     /// The publisher's persistent session, if the message has a packet identifier.
     session: Option<SessionNumber>,
@@ -39,6 +39,7 @@ impl LastPublish<'_> {
             && last.topic == next.topic
             && (last.space, last.qos, last.path) == (next.space, next.qos, next.path)
             && last.packet_id.is_some() == next.packet_id.is_some()
+            && last.spooled_at.is_some() == next.spooled_at.is_some()
     }
 }
 
@@ -195,7 +196,7 @@ impl Replica {
         Ok(LastPublish {
             message,
             client: key
-                .filter(|_| !matches!(path, DeliveryPath::Links(_)))
+                .filter(|_| !matches!(path, DeliveryPath::Links(_)) || message.spooled_at.is_some())
                 .cloned(),
             session,
             received: ended

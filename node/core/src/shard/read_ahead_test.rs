@@ -1,0 +1,170 @@
+//! Publishers that are held, and that ping and resend meanwhile.
+
+use std::time::Duration;
+
+use super::{
+    integrations_test::{add_integration, rig},
+    test_rig::*,
+};
+use crate::{
+    cluster::routing_table::Routes,
+    protocol::{codec::QoS, reason::DropReason},
+    state::replica::Outcome,
+};
+
+const PING: &[u8] = &[0xc0, 0];
+const DISCONNECT: &[u8] = &[0xe0, 0];
+const MOMENT: Duration = Duration::from_millis(512);
+/// Longer than one and a half keep-alives.
+const LONG: Duration = Duration::from_secs(100);
+
+/// A publisher whose first message a full integration has held for a moment.
+fn held(first: &[u8]) -> (Rig, ConnId) {
+    let (mut rig, _) = rig(broker().space, true);
+    let conn = rig.client(broker(), "p");
+    assert_eq!(rig.feed(conn, first), 0);
+    rig.pass(MOMENT);
+    assert_eq!(rig.resumed(), [conn.slot]);
+    rig.send(conn, first);
+    (rig, conn)
+}
+
+fn resend(packet: &[u8]) -> Vec<u8> {
+    [&[packet[0] | 0x08], &packet[1..]].concat()
+}
+
+/// Makes room, and returns the first payload byte of each message that is published then.
+fn release(rig: &mut Rig, conn: ConnId, unread: &[u8]) -> Vec<u8> {
+    let watcher = rig.newcomer(broker(), "t", QoS::AtMostOnce);
+    let mut table = Arc::unwrap_or_clone(table(2, Vec::new(), Routes::default()));
+    add_integration(&mut table, broker().space, false);
+    rig.event(ShardEvent::AdoptTable(Arc::new(table)));
+    rig.send(conn, unread);
+    let first_byte = |packet| match packet {
+        ReceivedPacket::Publish { payload, .. } => payload[0],
+        other => panic!("{other:?}"),
+    };
+    rig.read(watcher).into_iter().map(first_byte).collect()
+}
+
+/// Returns how many records were stored.
+fn store(rig: &mut Rig) -> u32 {
+    rig.shard.finish_round(rig.now);
+    let mut records = 0;
+    for request in rig.requests() {
+        if let ControlRequest::Append { id, block, .. } = request {
+            records += block.records;
+            let outcome = Outcome::Unchanged;
+            rig.event(ShardEvent::AppendResult { id, outcome });
+        }
+    }
+    records
+}
+
+#[test]
+fn a_resend_of_an_unanswered_message_is_stored_and_acknowledged_once() {
+    let (mut rig, _) = rig(broker().space, false);
+    let conn = rig.client(broker(), "p");
+    let [first, second] = [1, 2].map(|id| publish("t", b"x", id, false));
+    rig.send(
+        conn,
+        &[&first[..], &second, &resend(&first), &first].concat(),
+    );
+    assert_eq!(store(&mut rig), 2);
+    assert_eq!(rig.read(conn), [1, 2].map(ReceivedPacket::Puback));
+
+    // [MQTT-4.3.2-2]: after its PUBACK it is a new message, and so is another content with its identifier.
+    let others = [publish("t", b"y", 1, false), publish("u", b"y", 1, false)];
+    rig.send(
+        conn,
+        &[resend(&first), resend(&others[0]), resend(&others[1])].concat(),
+    );
+    assert_eq!(store(&mut rig), 3);
+    assert_eq!(rig.read(conn), [1; 3].map(ReceivedPacket::Puback));
+}
+
+#[test]
+fn a_held_publisher_gets_its_pingresps_and_its_resends_take_no_space() {
+    let first = publish("t", &[1; 100_000], 1, false);
+    let (mut rig, conn) = held(&first);
+    rig.send(
+        conn,
+        &[publish("t", &[2], 0, false), publish("t", &[3], 1, false)].concat(),
+    );
+    let last = publish("t", &[4; 100_000], 2, false);
+    rig.send(conn, &last);
+    for _ in 0..20 {
+        rig.pass(Duration::from_secs(10));
+        rig.send(conn, &[&resend(&last), PING].concat());
+        assert_eq!(rig.read(conn), [ReceivedPacket::Pingresp]);
+    }
+    assert_eq!(store(&mut rig), 0);
+    assert_eq!(release(&mut rig, conn, &[]), [1, 2, 3, 4]);
+    assert_eq!(store(&mut rig), 4);
+    assert_eq!(rig.read(conn), [1, 1, 2].map(ReceivedPacket::Puback));
+    assert!(!rig.shard.has_read_ahead(conn.slot));
+}
+
+#[test]
+fn a_full_buffer_stops_reading_and_discards_nothing() {
+    let message = |id: u8| publish("t", &vec![id; 200_000], id.into(), false);
+    let (mut rig, conn) = held(&message(1));
+    let later = [Vec::from_iter((2..=8).flat_map(message)), PING.to_vec()].concat();
+    let used = rig.feed(conn, &later);
+    assert_eq!(used, 4 * message(1).len());
+    rig.pass(LONG);
+    assert!(!rig.shard.wants_input(conn.slot) && rig.is_closed(conn).is_none());
+    assert_eq!(
+        release(&mut rig, conn, &later[used..]),
+        [1, 2, 3, 4, 5, 6, 7, 8]
+    );
+}
+
+#[test]
+fn a_held_publisher_that_is_read_must_keep_its_keep_alive() {
+    let (mut rig, conn) = held(&publish("t", b"x", 1, false));
+    rig.send(conn, &publish("t", b"x", 0, false));
+    rig.pass(LONG);
+    assert_eq!(rig.is_closed(conn), Some(CloseReason::KeepAliveTimeout));
+    assert_eq!(rig.shard.counters().dropped_for(DropReason::Qos0Slow), 1);
+    assert_eq!(store(&mut rig), 0);
+}
+
+#[test]
+fn a_publisher_that_gives_up_waiting_leaves_no_copy_behind() {
+    let (mut rig, conn) = held(&publish("t", b"x", 1, false));
+    assert_eq!(rig.feed(conn, DISCONNECT), 0);
+    rig.shard.handle_peer_closed(rig.now, conn.slot);
+    rig.pass(Duration::from_secs(11));
+    rig.send(conn, DISCONNECT);
+    assert_eq!(rig.is_closed(conn), Some(CloseReason::ClientDisconnect));
+    assert_eq!(store(&mut rig), 0);
+}
+
+#[test]
+fn neither_a_subscribe_nor_a_pubrel_passes_its_publish() {
+    let (mut rig, conn) = held(&publish_at(QoS::ExactlyOnce, "t", b"x", 7, false));
+    rig.send(
+        conn,
+        &[subscribe(1, &[("t", QoS::AtMostOnce)]), pubrel(6)].concat(),
+    );
+    assert_eq!(rig.feed(conn, &pubrel(7)), 0);
+    assert_eq!(rig.read(conn), [ReceivedPacket::Pubcomp(6)]);
+    assert!(rig.requests().is_empty());
+}
+
+/// Otherwise they would be read after the PUBACK, as new messages.
+#[test]
+fn resends_are_dropped_during_a_pause_of_any_kind() {
+    let mut routes = Routes::default();
+    routes.set_nodes(broker().space, &filter("t"), NodeSet(0b10));
+    let mut rig = Rig::new(1, Limits::default(), table(1, vec![peer(1, 5)], routes));
+    let conn = rig.client(broker(), "p");
+    let [first, second] = [1, 2].map(|id| publish("t", b"x", id, false));
+    rig.send(conn, &first);
+    rig.shard.handle_congestion(rig.now, NodeSet(0b10));
+    rig.send(conn, &[resend(&second), resend(&first)].concat().repeat(3));
+    rig.shard.handle_congestion(rig.now, NodeSet::default());
+    rig.send(conn, &[]);
+    assert_eq!(rig.node(1, 5).0.len(), 2);
+}
