@@ -33,6 +33,7 @@ DEVICES_PER_PROCESS = 15_000
 CONNECTS_PER_TURN = 500
 IP_BIND_ADDRESS_NO_PORT = 24
 SUBSCRIPTION_FAILURE = 0x80
+MAX_RECORD_BYTES = 16_384
 # What a device waits for, besides the types of packets.
 ESTABLISHED, NOTHING, SERVER_HELLO, FINISHED = -1, -2, -3, -4
 # A device answers this command with `REPORTS` retained messages at once.
@@ -48,14 +49,55 @@ class Firmware(NamedTuple):
     handshake_seconds: float = 0
 
 
+class TlsSession:
+    """TLS in memory, so that a ClientHello without a response can serve the next attempt.
+
+    A key share for each retry would make the devices of a long storm slower than the nodes.
+    """
+
+    def __init__(self, context: ssl.SSLContext) -> None:
+        self.incoming, self.outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self.tls = context.wrap_bio(self.incoming, self.outgoing)
+        self.is_answered = False
+        self.shake_hands(b"")
+        self.hello = self.outgoing.read()
+
+    def shake_hands(self, received: bytes) -> bool:
+        """Returns whether the handshake is complete. The bytes to send are in `outgoing`."""
+        self.is_answered |= bool(received)
+        self.incoming.write(received)
+        try:
+            self.tls.do_handshake()
+        except ssl.SSLWantReadError:
+            return False
+        return True
+
+    def encrypt(self, data: bytes) -> bytes:
+        self.tls.write(data)
+        return self.outgoing.read()
+
+    def decrypt(self, received: bytes) -> bytes:
+        self.incoming.write(received)
+        data = b""
+        with contextlib.suppress(ssl.SSLWantReadError):
+            while self.incoming.pending and (record := self.tls.read(MAX_RECORD_BYTES)):
+                data += record
+        return data
+
+
 @dataclass(eq=False)
 class Device:
     name: str
     connection: socket.socket | None = None
+    session: TlsSession | None = None
     file: int = -1
     awaits: int = NOTHING
     deadline: float = 0
     buffer: bytearray = field(default_factory=bytearray)
+
+    def send(self, data: bytes) -> None:
+        assert self.connection
+        self.connection.send(self.session.encrypt(data) if self.session else data)
 
 
 class Generator:
@@ -138,18 +180,16 @@ class Generator:
                 if self.firmware.tls and not self.shake_hands(device, connection, self.firmware.tls):
                     return None
                 will, login = Will(f"status/{device.name}", "offline", 1, True), self.firmware.login(device.name)
-                # A handshake replaces the socket.
-                assert device.connection
-                device.connection.send(packets.connect(device.name, login, clean=self.firmware.is_clean, keep_alive=0, will=will))
+                device.send(packets.connect(device.name, login, clean=self.firmware.is_clean, keep_alive=0, will=will))
                 return self.expect(device, CONNACK)
             data = connection.recv(4_096)
-            device.buffer += data
+            device.buffer += device.session.decrypt(data) if device.session else data
             while packet := packets.take(device.buffer):
                 if is_refusal(*packet):
                     return self.fail(device, "refusals")
                 if response := self.respond(device, *packet):
-                    connection.send(response)
-        except (BlockingIOError, ssl.SSLWantReadError):
+                    device.send(response)
+        except BlockingIOError:
             return None
         except OSError:
             data = b""
@@ -157,22 +197,23 @@ class Generator:
 
     def shake_hands(self, device: Device, connection: socket.socket, context: ssl.SSLContext) -> bool:
         """Returns whether the handshake is complete."""
-        if not isinstance(connection, ssl.SSLSocket):
-            # Raises if the connect has failed.
-            connection.getpeername()
-            connection = device.connection = context.wrap_socket(connection, do_handshake_on_connect=False)
+        session = device.session = device.session or TlsSession(context)
+        if device.awaits == ESTABLISHED:
+            connection.send(session.hello)
             self.expect(device, SERVER_HELLO)
-        elif device.awaits == SERVER_HELLO and self.firmware.handshake_seconds:
+            return False
+        if device.awaits == SERVER_HELLO and self.firmware.handshake_seconds:
             self.epoll.unregister(connection)
             self.computing.append((time.monotonic() + self.firmware.handshake_seconds, device, connection))
             self.expect(device, FINISHED)
             return False
-        try:
-            connection.do_handshake()
-        except ssl.SSLWantReadError:
-            return False
-        self.counts["handshakes"] += 1
-        return True
+        if not (received := connection.recv(MAX_RECORD_BYTES)):
+            raise ConnectionResetError
+        is_complete = session.shake_hands(received)
+        if session.outgoing.pending:
+            connection.send(session.outgoing.read())
+        self.counts["handshakes"] += is_complete
+        return is_complete
 
     def respond(self, device: Device, first: int, body: bytes) -> bytes:
         if first & 0xF0 == PUBLISH:
@@ -216,6 +257,8 @@ class Generator:
             device.connection.close()
         device.connection, device.awaits = None, NOTHING
         device.buffer.clear()
+        if device.session and device.session.is_answered:
+            device.session = None
 
 
 def is_refusal(first: int, body: bytes) -> bool:

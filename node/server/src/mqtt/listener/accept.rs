@@ -8,18 +8,21 @@ use std::{
     time::Duration,
 };
 
+use tokio::{task::yield_now, time::Instant};
+
 use super::context::{ClientListener, ListenerContext, Options};
 use super::{
     admission, arrival,
     backlog::Backlog,
+    login_queue::QUEUE_TIMEOUT,
     metrics, pipe,
-    refusal_report::{NO_FILE, Refusal},
+    refusal_report::{NO_FILE, Refusal, TOO_MANY_LOGINS},
 };
 use crate::{
     mqtt::{listener::reject::Reject, shards::ListenerKind},
     runtime::{
         logging::{self, Throttle},
-        sockets,
+        overload, sockets,
         tasks::{Kind, clock, is_renewal_late},
     },
 };
@@ -30,6 +33,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const THROTTLE_PAUSE: Duration = Duration::from_millis(20);
 /// So many throttled connections in a row take 5 s, which is longer than an election.
 const THROTTLED_BEFORE_WARNING: u32 = 250;
+/// For this long after a timeout in the kernel's backlog, one connection is admitted in each pass of the runtime. The node then
+/// lacks the CPU to queue every attempt, so it admits those whose handshakes can begin, and the others cost only a close.
+const BEHIND_FOR: Duration = Duration::from_secs(1);
 static THROTTLE_WARNINGS: Throttle = Throttle::per_minute();
 
 impl ClientListener {
@@ -51,6 +57,13 @@ impl ClientListener {
             logins.serve().await;
             Ok::<(), Infallible>(())
         });
+        if listener.options.tls.is_some() {
+            let handshakes = listener.context.gate.handshakes.clone();
+            listener.context.tasks.spawn(Kind::Acceptor, async move {
+                handshakes.serve().await;
+                Ok::<(), Infallible>(())
+            });
+        }
         for socket in sockets {
             socket.set_nonblocking(true)?;
             arrival::enable(&socket);
@@ -86,6 +99,7 @@ impl ClientListener {
     async fn accept(self: &Arc<Self>, mut backlog: Backlog<'_>) {
         let gate = &self.context.gate;
         let mut throttled = 0;
+        let mut last_timeout = None;
         loop {
             self.pause_for_renewals(&mut throttled).await;
             let (stream, peer) = match backlog.accept().await {
@@ -96,6 +110,13 @@ impl ClientListener {
                 }
             };
             let peer = pipe::canonical(peer);
+            // A plain CONNECT is read however old it is, since messages may follow it.
+            if self.options.tls.is_some() && backlog.has_waited(&stream, QUEUE_TIMEOUT) {
+                last_timeout = Some(Instant::now());
+                overload::note(overload::Cause::Logins);
+                Refusal::new(Reject::Busy, TOO_MANY_LOGINS).report(self, peer);
+                continue;
+            }
             let Some(file) = gate.files.for_connection() else {
                 Refusal::new(Reject::OpenFiles, NO_FILE).report(self, peer);
                 continue;
@@ -119,6 +140,9 @@ impl ClientListener {
                 applied: self.context.connected.applied(),
             };
             self.admit(stream, newcomer);
+            if last_timeout.is_some_and(|at| at.elapsed() < BEHIND_FOR) {
+                yield_now().await;
+            }
         }
     }
 

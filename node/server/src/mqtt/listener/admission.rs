@@ -20,7 +20,7 @@ use mainstay_core::{
     state::{catalog::SerialHash, replica::FeatureLevel},
     time::{Moment, WallTime},
 };
-use tokio::{io::AsyncReadExt, sync::OwnedSemaphorePermit, time::timeout};
+use tokio::{sync::OwnedSemaphorePermit, time::timeout};
 
 use super::{
     ClientListener, ListenerContext,
@@ -286,7 +286,7 @@ async fn open(
     if listener.options.tls.is_some() {
         while let Some(missing) = missing_of_hello(&first) {
             first.reserve(missing.max(HELLO_BYTES));
-            let read = socket.registered()?.read_buf(&mut first).await;
+            let read = socket.read(&mut first).await;
             match read.unwrap_or(0) {
                 0 if first.is_empty() => return Err(RefusedConnection::PROBE),
                 // The handshake reports it.

@@ -12,6 +12,7 @@ use std::{
 
 use mainstay_core::time::WallTime;
 use mio::net::TcpListener;
+use rustix::io::ioctl_fionread;
 use tokio::{
     io::{Interest, unix::AsyncFd},
     task::coop,
@@ -19,9 +20,12 @@ use tokio::{
 };
 
 use super::{arrival, bounds::SHORT_WAIT};
+use crate::runtime::tcp_info;
 
 /// While connections follow each other within this time, the backlog is polled at this interval.
 const BATCH_INTERVAL: Duration = Duration::from_millis(1);
+/// A backlog that empties within this time is no overload, however old its connections are after a pause of the node.
+const STANDING_BACKLOG: Duration = Duration::from_secs(1);
 
 pub(super) struct Backlog<'a> {
     socket: &'a TcpListener,
@@ -70,6 +74,15 @@ impl<'a> Backlog<'a> {
             true => Some((bytes, arrival::before_close(stream, stamp))),
             false => Some((bytes, stamp)),
         }
+    }
+
+    /// Whether the first bytes of the last accepted connection have waited for `limit` in a standing backlog.
+    pub(super) fn has_waited(&self, stream: &TcpStream, limit: Duration) -> bool {
+        self.busy_since
+            .is_some_and(|since| since.elapsed() >= STANDING_BACKLOG)
+            && tcp_info::time_since_data(stream).is_some_and(|age| age >= limit)
+            // A slow modem that has sent nothing yet keeps its connect timeout.
+            && ioctl_fionread(stream).is_ok_and(|bytes| bytes > 0)
     }
 
     async fn wait(&mut self) -> io::Result<()> {
@@ -122,5 +135,25 @@ mod tests {
         let (accepted, client) = tokio::join!(backlog.accept(), later);
         assert_eq!(accepted.unwrap().1, client.local_addr().unwrap());
         assert!(backlog.registration.is_some() && !backlog.is_storm);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test(start_paused = true)]
+    async fn only_bytes_in_a_standing_backlog_have_waited() {
+        let socket = TcpListener::bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let mut client = TcpStream::connect(socket.local_addr().unwrap()).unwrap();
+        let _silent = TcpStream::connect(socket.local_addr().unwrap()).unwrap();
+        io::Write::write_all(&mut client, b"hello").unwrap();
+        let mut backlog = Backlog::new(&socket);
+        let (stream, _) = backlog.accept().await.unwrap();
+        stream.set_nonblocking(false).unwrap();
+        stream.peek(&mut [0]).unwrap();
+        assert!(!backlog.has_waited(&stream, Duration::ZERO));
+
+        sleep(STANDING_BACKLOG).await;
+        assert!(backlog.has_waited(&stream, Duration::ZERO));
+        assert!(!backlog.has_waited(&stream, Duration::from_secs(3_600)));
+        let (silent, _) = backlog.accept().await.unwrap();
+        assert!(!backlog.has_waited(&silent, Duration::ZERO));
     }
 }

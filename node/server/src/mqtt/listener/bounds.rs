@@ -6,6 +6,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::{
     half_open::{self, HalfOpen},
+    handshake_queue::HandshakeQueue,
     login_queue::LoginQueue,
 };
 use crate::{
@@ -86,6 +87,7 @@ impl Default for Bounds {
 pub struct Gate {
     pub(super) connections: ConnectionCount,
     pub(super) half_open: HalfOpen,
+    pub(super) handshakes: HandshakeQueue,
     pub(super) logins: LoginQueue,
     /// Those of the process.
     pub(super) files: Files,
@@ -98,10 +100,12 @@ pub struct Gate {
 impl Gate {
     pub fn new(bounds: Bounds, files: Files) -> Self {
         let semaphore = |count: usize| Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)));
+        let logins = LoginQueue::new();
         Self {
             connections: ConnectionCount::new(bounds.max_connections),
             half_open: HalfOpen::new(bounds.max_half_open),
-            logins: LoginQueue::new(),
+            handshakes: HandshakeQueue::new(logins.clone()),
+            logins,
             files,
             held_kib: semaphore(bounds.max_held_bytes / 1024),
             is_open: Arc::new(watch::Sender::new(true)),

@@ -13,14 +13,13 @@ use std::{
 use mainstay_core::ids::FolderId;
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot},
-    task::yield_now,
-    time::{Instant, timeout},
+    time::{Instant, timeout_at},
 };
 
 use crate::runtime::overload;
 
 /// How long a connection may wait for its turn. Many clients give up after 10 s.
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(7);
+pub(super) const QUEUE_TIMEOUT: Duration = Duration::from_secs(7);
 /// At 10 ms a hash, one thread needs 10 s for this many logins.
 const MAX_PLACES: usize = 1_000;
 /// Enough to fill log entries, however slow the log is.
@@ -34,8 +33,6 @@ const RECOVERY: Duration = Duration::from_secs(5);
 const STANDING_QUEUE: Duration = Duration::from_secs(1);
 /// A queue that empties within this many seconds stays in order, or its last refusals would end a storm with idle backoff.
 const DRAIN_SECONDS: usize = 3;
-/// The runtime finishes other work after this many turns, so handshakes begin no faster than the CPU completes them.
-const TURNS_PER_ROUND: usize = 16;
 /// The order in which the classes of a tenant take turns.
 const ROTATION: [Class; 4] = [
     Class::Returning,
@@ -121,8 +118,12 @@ pub(super) struct ClaimPlace {
 
 impl LoginQueue {
     pub(super) fn new() -> Self {
+        Self::with_places(MAX_PLACES)
+    }
+
+    pub(super) fn with_places(places: usize) -> Self {
         Self(Arc::new(Shared {
-            places: Arc::new(Semaphore::new(MAX_PLACES)),
+            places: Arc::new(Semaphore::new(places)),
             arrival: Notify::new(),
             state: Mutex::default(),
         }))
@@ -136,11 +137,21 @@ impl LoginQueue {
 
     /// Waits for a place; `None` after [`QUEUE_TIMEOUT`].
     pub(super) async fn wait(&self, tenant: Tenant, class: Class) -> Option<OwnedSemaphorePermit> {
+        let deadline = Instant::now() + QUEUE_TIMEOUT;
+        self.wait_until(deadline, tenant, class).await
+    }
+
+    pub(super) async fn wait_until(
+        &self,
+        deadline: Instant,
+        tenant: Tenant,
+        class: Class,
+    ) -> Option<OwnedSemaphorePermit> {
         let (turn, granted) = oneshot::channel();
         let since = Instant::now();
         self.lock().push(tenant, class, Waiter { since, turn });
         self.0.arrival.notify_one();
-        let place = timeout(QUEUE_TIMEOUT, granted).await;
+        let place = timeout_at(deadline, granted).await;
         if place.is_err() {
             overload::note(overload::Cause::Logins);
         }
@@ -150,18 +161,15 @@ impl LoginQueue {
     /// Gives free places to waiting connections. It never returns.
     pub(super) async fn serve(self) {
         loop {
-            for _ in 0..TURNS_PER_ROUND {
-                while self.lock().waiting.is_empty() {
-                    self.0.arrival.notified().await;
-                }
-                let place = self.0.places.clone().acquire_owned().await;
-                let next = self.lock().pop(Instant::now());
-                if let (Ok(place), Some(next)) = (place, next) {
-                    // If its connection has just given up, the place is free again.
-                    let _ = next.turn.send(place);
-                }
+            while self.lock().waiting.is_empty() {
+                self.0.arrival.notified().await;
             }
-            yield_now().await;
+            let place = self.0.places.clone().acquire_owned().await;
+            let next = self.lock().pop(Instant::now());
+            if let (Ok(place), Some(next)) = (place, next) {
+                // If its connection has just given up, the place is free again.
+                let _ = next.turn.send(place);
+            }
         }
     }
 

@@ -13,6 +13,7 @@ mod bounds;
 mod connect;
 mod context;
 mod half_open;
+mod handshake_queue;
 mod login_queue;
 pub mod metrics;
 mod pipe;

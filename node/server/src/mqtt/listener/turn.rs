@@ -28,18 +28,14 @@ pub(super) async fn before_handshake(
     hello: &[u8],
 ) -> Result<(), Refusal> {
     let context = &listener.context;
-    let tenant = context.shards.serving().and_then(|table| {
+    let tenant = || {
+        let table = context.shards.serving()?;
         let (name, kind) = (server_name(hello), listener.kind());
         let route = table.catalog.route_for(name.as_deref(), kind.name())?;
         tenant_of(&table.catalog, route.space)
-    });
-    let turn = context.gate.logins.wait(tenant, Class::Handshake);
-    // The place is returned at once, since a small device computes for seconds. It queues again with its CONNECT.
-    place
-        .wait_before_handshake(turn)
-        .await
-        .map(drop)
-        .ok_or_else(busy)
+    };
+    let turn = context.gate.handshakes.wait(tenant);
+    place.wait_before_handshake(turn).await.ok_or_else(busy)
 }
 
 /// Returns whether the connection had to wait. What the client claims is not proven yet, so it only decides the order.
