@@ -11,6 +11,7 @@ from login_service import ACCEPTED, BAD_CREDENTIAL, LoginService, password_of
 
 from support import pki
 from support.cluster import Cluster
+from support.polling import until
 from support.released import LATEST, released_binary
 from support.spaces import Space, cli
 
@@ -127,6 +128,17 @@ def test_created_users_follow_the_roles_of_their_issuer_until_they_get_others(ke
         assert set_role("readwrite") == [["readwrite"], ["readonly"], ["readwrite"]]
         broker.cli("user", "update", "valve", "--role", "readwrite")
         assert set_role("sensor") == [["sensor"], ["sensor"], ["readwrite"]]
+
+
+def test_new_roles_of_an_issuer_reach_more_users_than_one_command_changes(broker, keys):
+    broker.cli("role", "set", "old", "--rule", "allow all #")
+    broker.cli("role", "set", "sensor", "--rule", "allow all sensors/#")
+    broker.cli("issuer", "set", "sso", *keys, "--create", "--role", "old")
+    with ThreadPoolExecutor(16) as pool:
+        clients = list(pool.map(lambda number: broker.client(login(broker, f"pump-{number}")), range(300)))
+        broker.cli("issuer", "set", "sso", "--role", "sensor")
+        assert list(pool.map(lambda client: client.subscribe("other", "sensors/1"), clients)) == [[REFUSED, 1]] * 300
+    until("no user has the old role", lambda: broker.run("role", "delete", "old")[0] == 0, 30)
 
 
 def test_concurrent_changes_of_different_fields_all_take_effect(three_nodes):

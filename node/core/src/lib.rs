@@ -10,6 +10,19 @@ compile_error!(
     "Mainstay needs a 64-bit target, because it keeps 64-bit times and tokens in a usize"
 );
 
+// In unit tests, `imbl` names this crate, so every table of the state is a map that counts its visits, whichever file declares it.
+#[cfg(test)]
+extern crate imbl as uncounted;
+#[cfg(test)]
+extern crate self as imbl;
+#[cfg(test)]
+mod counted_maps;
+#[cfg(test)]
+use {
+    counted_maps::{OrdMap, OrdSet},
+    uncounted::{ordmap, ordset},
+};
+
 pub mod ids;
 pub mod limits;
 pub mod plural;

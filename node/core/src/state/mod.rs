@@ -2,6 +2,7 @@
 //!
 //! All of it must come out the same on every node: nothing here uses a clock, randomness or the order of a hash table.
 
+mod deadlines;
 pub mod injected_bug;
 mod stored_qos;
 

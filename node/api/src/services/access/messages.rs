@@ -24,6 +24,7 @@ pub(super) fn user(catalog: &Catalog, resource: &Resource, identity: &Identity) 
     });
     let settings = &identity.settings;
     let space = resource.principal().space;
+    let roles = catalog.roles_of(&resource.principal(), identity);
     proto::User {
         id: resource.id.to_string(),
         space_id: space.id().to_string(),
@@ -31,11 +32,11 @@ pub(super) fn user(catalog: &Catalog, resource: &Resource, identity: &Identity) 
         name: settings.login.to_string(),
         description: resource.settings.description.to_string(),
         rules: settings.rules.iter().map(rule).collect(),
-        roles: names(&settings.roles),
+        roles: names(roles),
         attributes: to_proto::labels(&settings.attributes),
         disabled: settings.is_disabled,
         passwords: passwords.collect(),
-        limits: limits(catalog.limits_of_roles(&space, &settings.roles)),
+        limits: limits(catalog.limits_of_roles(&space, roles)),
         issuer_id: issuer_id(identity),
         from_last_login: None,
     }

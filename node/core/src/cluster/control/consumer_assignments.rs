@@ -4,6 +4,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use imbl::ordset::DiffItem;
+
 use crate::{
     cluster::{
         control::{
@@ -48,10 +50,15 @@ impl ConsumerAssignments {
     pub(super) fn send_changes(&mut self, context: &mut Context<'_>, own: Incarnation) {
         // A shared limit can release dead letters that have not changed themselves.
         let held = context.state.spools().held();
-        if !self.forwarded.is_empty() && self.held != *held {
+        if !self.forwarded.is_empty() && !self.held.ptr_eq(held) {
+            let changed = self
+                .held
+                .diff(held)
+                .map(|(DiffItem::Add(id) | DiffItem::Remove(id))| id.spool);
+            let dead_letters =
+                changed.filter(|spool| spool.is_of_integration() && *spool == spool.dead_letters());
+            self.changed.extend(dead_letters.map(SpoolId::backlog));
             self.held = held.clone();
-            self.changed
-                .extend(self.forwarded.iter().map(|id| id.spool));
         }
         if std::mem::take(&mut self.has_data_group_changed) {
             self.changed.extend(

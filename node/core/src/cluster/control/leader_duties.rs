@@ -278,7 +278,11 @@ impl LeaderDuties {
             }
             Some(time) => context.state.next_end().is_some_and(|end| end <= time),
         };
-        if is_over || queues.has_ended() || context.state.is_limiting_sessions() {
+        if is_over
+            || queues.has_ended()
+            || context.state.is_limiting_sessions()
+            || context.state.catalog().is_passing_roles()
+        {
             self.propose(context, Duty::Expire, Command::Expire { at: context.wall })?;
         }
         self.propose_step(context)

@@ -54,6 +54,8 @@ mod clock_test;
 #[cfg(test)]
 mod cluster_test;
 #[cfg(test)]
+mod cost_test;
+#[cfg(test)]
 mod leader_duties_test;
 #[cfg(test)]
 mod level_test;

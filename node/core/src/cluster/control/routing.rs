@@ -161,12 +161,7 @@ impl Routing {
         self.has_log_changes |= level > self.level && level >= FeatureLevel::MQTT5;
         if self.pending.is_none() && (self.has_log_changes || self.has_shard_changes) {
             let (list, up) = peers.to_table();
-            let held = context.state.held_spools();
-            let overfull = held
-                .iter()
-                .copied()
-                .filter(|id| context.state.is_overfull(id.spool));
-            let overfull_partitions = overfull.collect();
+
             let (revoked, revoked_at) = std::mem::take(&mut self.revoked).into_iter().unzip();
             let table = Arc::new(RoutingTable {
                 index: context.state.applied(),
@@ -180,8 +175,8 @@ impl Routing {
                 groups: context.state.groups().clone(),
                 integrations: context.state.integrations().routes().clone(),
                 streams: context.state.streams().clone(),
-                held_partitions: held,
-                overfull_partitions,
+                held_partitions: context.state.held_spools(),
+                overfull_partitions: context.state.overfull_spools(),
                 catalog: context.state.catalog().clone(),
                 revoked,
                 revoked_at,

@@ -13,9 +13,8 @@ use imbl::OrdMap;
 use smol_str::SmolStr;
 
 /// The deepest level that has nodes of its own. Real filters have about ten levels. Deeper ones lie
-/// in one list a node and are compared one by one: a filter there costs its own levels at most, of
-/// which it has more than this. A level takes below 1 KiB of stack, dropping included, so that all of
-/// them fit into the smallest thread's.
+/// in one ordered map a node; see [`find_deep`]. A level takes below 1 KiB of stack, dropping
+/// included, so that all of them fit into the smallest thread's.
 pub(super) const MAX_DEPTH: usize = 32;
 
 /// Up to this many children lie in a vector and are compared one by one, which is faster than any
@@ -265,10 +264,7 @@ impl<V: Clone> Link<V> {
         match self {
             Self::Tail(tail) => find_tail(&tail.rest, &tail.value, rest, visit),
             Self::Branch(branch) => branch.find(rest, visit),
-            Self::Deep(tails) => tails
-                .iter()
-                .map(|(tail, value)| find_tail(tail, value, rest, visit))
-                .sum(),
+            Self::Deep(tails) => find_deep(tails, rest, visit),
         }
     }
 
@@ -337,6 +333,34 @@ fn find_tail<V>(tail: &SmolStr, value: &V, rest: &str, visit: &mut impl FnMut(&V
         visit(value);
     }
     1 + levels
+}
+
+/// Searches the rests as if they were a trie: those that begin with the same levels are neighbors in the map.
+#[cold]
+fn find_deep<V>(tails: &OrdMap<SmolStr, V>, rest: &str, visit: &mut impl FnMut(&V)) -> usize {
+    let (mut open, mut found, mut visits) = (vec![(String::new(), rest)], Vec::new(), 0);
+    while let Some((levels, rest)) = open.pop() {
+        visits += 1;
+        found.extend(tails.get_key_value(format!("{levels}/#").as_str()));
+        let Some((level, rest)) = descend(rest) else {
+            found.extend(tails.get_key_value(levels.as_str()));
+            continue;
+        };
+        for level in ["+", level] {
+            let mut below = format!("{levels}/{level}/");
+            let goes_on = tails
+                .get_next(below.as_str())
+                .is_some_and(|(tail, _)| tail.starts_with(&below));
+            below.pop();
+            if goes_on || tails.contains_key(below.as_str()) {
+                open.push((below, rest));
+            }
+        }
+    }
+    // Apply appends to groups in this order, so it must not change between releases.
+    found.sort_unstable_by_key(|(tail, _)| *tail);
+    found.into_iter().for_each(|(_, value)| visit(value));
+    visits
 }
 
 impl<V: Clone> Children<V> {

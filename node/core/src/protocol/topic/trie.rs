@@ -49,7 +49,7 @@ impl<V: Clone> Trie<V> {
     }
 
     /// Calls `visit` with the value of each filter that matches `name`, each once, in no promised
-    /// order. Does not allocate.
+    /// order. Allocates only for filters of more than 32 levels.
     ///
     /// Returns the work done: nodes visited and levels compared. It is at most 1 and, for each
     /// filter, 1 and its levels, so a bound on the levels of all filters bounds every match.

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 use crate::{
-    ids::{ResourceId, SpaceId},
+    ids::{LogPosition, ResourceId, SpaceId},
     state::catalog::{
         Identity, Issuer, LoginRoute, Reservations, RouteKey, SerialHash, UserLimits, UserRole,
+        user_index::UserIndex,
     },
 };
 
@@ -20,12 +21,27 @@ pub(super) struct Access {
     /// How many identities each issuer has created; an index of `identities`.
     pub(super) created: OrdMap<ResourceId, u32>,
     pub(super) reservations: Reservations,
+    /// By space and issuer, oldest first. No list is empty.
+    pub(super) role_changes: OrdMap<(SpaceId, ResourceId), Vec<RoleChange>>,
+}
+
+/// A change of an issuer's roles that is not yet stored in all of its users; see `issuer_roles.rs`.
+#[derive(Clone, Debug)]
+pub(super) struct RoleChange {
+    pub(super) position: LogPosition,
+    pub(super) old: Vec<Arc<str>>,
+    pub(super) new: Vec<Arc<str>>,
+    /// The users that it has not reached.
+    pub(super) users: OrdSet<ResourceId>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct SpaceAccess {
     /// An index of the identities.
     pub(super) logins: OrdMap<Arc<str>, ResourceId>,
+    pub(super) users: UserIndex,
+    /// The routes that lead to it.
+    pub(super) routes: OrdSet<RouteKey>,
     pub(super) roles: OrdMap<Arc<str>, Arc<UserRole>>,
     /// Only of the roles that set a limit.
     pub(super) role_limits: OrdMap<Arc<str>, UserLimits>,

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -14,7 +15,7 @@ use crate::{
         AccessEdit, Catalog, Conflict, Credential, GrantedSettings, Identity, IdentitySettings,
         IdentityUpdate, Issuer, IssuerOptions, IssuerSettings, LoginGrant, LoginRoute, Password,
         Resource, ResourceParent, RevokedAccess, RouteKey, SerialHash, UserLimits, UserRole,
-        access::SpaceAccess,
+        access::{RoleChange, SpaceAccess},
     },
     time::WallTime,
 };
@@ -41,8 +42,17 @@ pub(crate) enum AccessRecord {
     IssuerOptions(SpaceId, ResourceId, IssuerOptions),
     RouteForAnyLogin(RouteKey, SpaceId),
     Granted(ResourceId, GrantedSettings),
-    /// From feature level 11 on.
+    /// From feature level 11 on, as all that follow.
     OwnRoles(ResourceId),
+    /// The space and issuer, the position of the change, and the roles before and after it.
+    RoleChange(
+        (SpaceId, ResourceId),
+        LogPosition,
+        Vec<Arc<str>>,
+        Vec<Arc<str>>,
+    ),
+    /// A user that the preceding `RoleChange` has not reached.
+    AwaitsRoles((SpaceId, ResourceId), ResourceId),
 }
 
 impl Catalog {
@@ -114,7 +124,22 @@ impl Catalog {
                 true => AccessRecord::RouteForAnyLogin(key.clone(), route.space),
                 false => AccessRecord::Route(key.clone(), route),
             });
-        identities.chain(spaces).chain(routes)
+        let changes = self.access.role_changes.iter().flat_map(|(&key, changes)| {
+            changes.iter().flat_map(move |change| {
+                let head = AccessRecord::RoleChange(
+                    key,
+                    change.position,
+                    change.old.clone(),
+                    change.new.clone(),
+                );
+                let users = change
+                    .users
+                    .iter()
+                    .map(move |id| AccessRecord::AwaitsRoles(key, *id));
+                std::iter::once(head).chain(users)
+            })
+        });
+        identities.chain(spaces).chain(routes).chain(changes)
     }
 
     /// Returns `None` if the record comes twice, or what it belongs to is missing.
@@ -170,6 +195,20 @@ impl Catalog {
                 let identity = Arc::make_mut(self.access.identities.get_mut(&id)?);
                 !std::mem::replace(&mut identity.has_own_roles, true)
             }
+            AccessRecord::RoleChange(key, position, old, new) => {
+                let changes = self.access.role_changes.entry(key).or_default();
+                changes.push(RoleChange {
+                    position,
+                    old,
+                    new,
+                    users: OrdSet::new(),
+                });
+                true
+            }
+            AccessRecord::AwaitsRoles(key, id) => {
+                let change = self.access.role_changes.get_mut(&key)?.last_mut()?;
+                change.users.insert(id).is_none()
+            }
         };
         is_new.then_some(())
     }
@@ -179,11 +218,10 @@ impl Catalog {
         let Some(space) = resource.space() else {
             return self.remove_identity(&resource.principal());
         };
-        if self.access.spaces.remove(&space).is_some() {
+        if let Some(own) = self.access.spaces.remove(&space) {
             self.access.reservations.remove_space(space);
-            let own = self.routes().filter(|(_, route)| route.space == space);
-            for key in own.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-                self.access.routes.remove(&key);
+            for key in &own.routes {
+                self.access.routes.remove(key);
             }
         }
     }
@@ -195,7 +233,7 @@ impl Catalog {
         Ok(self.access.spaces.entry(space).or_default())
     }
 
-    fn set_identity(
+    pub(super) fn set_identity(
         &mut self,
         principal: &Principal,
         identity: Arc<Identity>,
@@ -203,11 +241,13 @@ impl Catalog {
         self.remove_identity(principal);
         let (id, login) = (principal.resource_id(), &identity.settings.login);
         let has_login = !login.is_empty() || matches!(principal.actor, Actor::User(_));
-        if has_login
-            && let Ok(own) = self.space_access(principal.space)
-            && let Some(by) = own.logins.insert(Arc::clone(login), id)
-        {
-            return Err(Conflict::LoginTaken { by });
+        if has_login && let Ok(own) = self.space_access(principal.space) {
+            if let Some(by) = own.logins.insert(Arc::clone(login), id) {
+                return Err(Conflict::LoginTaken { by });
+            }
+            if principal.is_user() {
+                own.users.add(id, &identity);
+            }
         }
         if let Some(issuer) = identity.created_by {
             *self.access.created.entry(issuer).or_default() += 1;
@@ -232,6 +272,7 @@ impl Catalog {
             && own.logins.get(&identity.settings.login) == Some(&id)
         {
             own.logins.remove(&identity.settings.login);
+            own.users.remove(id, &identity);
         }
         if let Some(issuer) = identity.created_by {
             match self.created_by(&issuer) {
@@ -245,6 +286,7 @@ impl Catalog {
         let own = self.space_access(route.space)?;
         own.anonymous_routes += u32::from(route.allows_anonymous);
         own.any_login_routes += u32::from(route.allows_any_login);
+        own.routes.insert(key.clone());
         self.access.routes.insert(key, route);
         Ok(())
     }
@@ -487,7 +529,8 @@ impl Editor {
         within(own_rules + rules, MAX_RULES).map_err(|_| Conflict::TooManyRules { by })
     }
 
-    /// The issuers and users that have a role, each with the number of its own rules and with all its roles.
+    /// The issuers and users that have a role, each with the number of its own rules and with all its roles. One user stands for all
+    /// that agree in both. An issuer also has the roles that it is still passing on.
     fn holders<'a>(
         &'a self,
         space: &SpaceId,
@@ -497,18 +540,27 @@ impl Editor {
             .catalog
             .issuers(space)
             .map(|issuer| (issuer.id, 0, &*issuer.settings.roles));
-        let logins = self
+        let changes = self
             .catalog
             .access
-            .spaces
-            .get(space)
-            .into_iter()
-            .flat_map(|own| own.logins.values());
-        let users = logins.filter_map(|id| {
+            .role_changes
+            .range((*space, ResourceId::LOWEST)..=(*space, ResourceId::HIGHEST));
+        let passed = changes.flat_map(|((_, issuer), changes)| {
+            changes.iter().map(|change| (*issuer, 0, &*change.new))
+        });
+        let own = self.catalog.access.spaces.get(space).into_iter();
+        let ids = own.flat_map(|own| {
+            own.users
+                .holders(role)
+                .into_iter()
+                .filter_map(|login| own.logins.get(login))
+        });
+        let users = ids.filter_map(|id| {
             let settings = &self.catalog.identity(id)?.settings;
             Some((*id, settings.rules.len(), &*settings.roles))
         });
         issuers
+            .chain(passed)
             .chain(users)
             .filter(|(.., roles)| roles.contains(role))
     }
@@ -548,6 +600,20 @@ impl Editor {
         }
         let identity = self.catalog.identity(&id).cloned().unwrap_or_default();
         let (old, new) = (&identity.settings, &update.settings);
+        // An update that repeats the stored roles leaves them to the issuer. In the issuer's own command, a file says that they stay.
+        if let Some(issuer) = identity.created_by
+            && let Some(changes) = self
+                .catalog
+                .access
+                .role_changes
+                .get_mut(&(principal.space, issuer))
+        {
+            for change in changes {
+                if old.roles != new.roles || change.position == self.version {
+                    self.change.is_changed |= change.users.remove(&id).is_some();
+                }
+            }
+        }
         if old != new {
             // A client that logged in by the old name is no longer this identity.
             let is_renamed = old.login != new.login
@@ -832,19 +898,19 @@ impl Editor {
         if let Some(own) = self.catalog.access.spaces.get_mut(&route.space) {
             own.anonymous_routes -= u32::from(route.allows_anonymous);
             own.any_login_routes -= u32::from(route.allows_any_login);
+            own.routes.remove(key);
         }
         Some(route)
     }
 
     /// A new route takes connections from the less specific ones, which may have admitted them anonymously.
     fn revoke_shadowed(&mut self, key: &RouteKey, new: LoginRoute) {
-        let shadowed = self.catalog.routes().filter(|(other, _)| {
-            matches!(
-                (key, other),
-                (_, RouteKey::Default) | (RouteKey::ServerName(_), RouteKey::Listener(_))
-            )
-        });
-        for old in shadowed.map(|(_, route)| route).collect::<Vec<_>>() {
+        let first = match key {
+            RouteKey::ServerName(_) => RouteKey::Listener(Arc::default()),
+            RouteKey::Listener(_) | RouteKey::Default => RouteKey::Default,
+        };
+        let shadowed = self.catalog.access.routes.range(first..);
+        for old in shadowed.map(|(_, route)| *route).collect::<Vec<_>>() {
             self.revoke_anonymous(old, Some(new));
         }
     }

@@ -97,7 +97,7 @@ impl Catalog {
             return UserLimits::default();
         };
         self.identity(id).map_or_else(UserLimits::default, |user| {
-            self.limits_of_roles(&principal.space, &user.settings.roles)
+            self.limits_of_roles(&principal.space, self.roles_of(principal, user))
         })
     }
 

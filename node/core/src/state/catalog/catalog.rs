@@ -21,7 +21,7 @@ use crate::{
 /// Registries, devices and brokers with their credentials; a clone is O(1).
 ///
 /// - The registry of each device is in it.
-/// - `names`, `places`, `certificates`, `aliases` and `deleting` hold exactly what the resources say.
+/// - `names`, `places`, `certificates`, `aliases`, `deleting` and `exporting` hold exactly what the resources say.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     pub(super) resources: OrdMap<ResourceId, Arc<Resource>>,
@@ -30,6 +30,8 @@ pub struct Catalog {
     pub(super) certificates: OrdMap<Fingerprint, ResourceId>,
     pub(super) aliases: OrdMap<ResourceId, AliasIndex>,
     pub(super) deleting: OrdSet<ResourceId>,
+    /// The registries that have an export.
+    pub(super) exporting: OrdSet<(ResourceParent, ResourceId)>,
     /// When the cluster made a resource, whatever creation time the resource has. Those from before
     /// [`FeatureLevel::SPACES`](crate::state::replica::FeatureLevel::SPACES) are not in it.
     pub(super) made: OrdMap<ResourceId, WallTime>,
@@ -123,6 +125,9 @@ impl Catalog {
             self.certificates.insert(certificate.fingerprint, id);
         }
         self.places.insert((resource.parent.clone(), id));
+        if !resource.exports.is_empty() {
+            self.exporting.insert((resource.parent.clone(), id));
+        }
         if resource.status == Status::Deleting {
             self.deleting.insert(id);
         }
@@ -367,6 +372,7 @@ impl Catalog {
             return Err(Conflict::TooMany);
         }
         self.change(registry, |resource| resource.exports.push(export));
+        self.exporting.insert((present.parent.clone(), registry));
         Ok(())
     }
 
@@ -386,6 +392,9 @@ impl Catalog {
         self.change(registry, |resource| {
             resource.exports.retain(|e| e.id != export);
         });
+        if present.exports.len() == 1 {
+            self.exporting.remove(&(present.parent.clone(), registry));
+        }
         Ok(())
     }
 
@@ -399,6 +408,7 @@ impl Catalog {
         let named = (resource.parent.clone(), Arc::clone(resource.name()));
         self.names.remove(&named);
         self.places.remove(&(resource.parent.clone(), id));
+        self.exporting.remove(&(resource.parent.clone(), id));
         for certificate in &resource.certificates {
             self.certificates.remove(&certificate.fingerprint);
             self.certificate_texts.remove(&certificate.fingerprint);

@@ -96,9 +96,17 @@ fn a_deleted_resource_leaves_nothing() {
             deleting,
             made,
             certificate_texts,
+            exporting,
             // `replica/access_test.rs` checks this part.
             access: _,
         } = catalog;
+        let with_exports = resources.values().filter(|one| !one.exports.is_empty());
+        assert_eq!(
+            *exporting,
+            with_exports
+                .map(|one| (one.parent.clone(), one.id))
+                .collect()
+        );
         [
             resources.len(),
             names.len(),

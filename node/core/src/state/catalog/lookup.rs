@@ -154,6 +154,15 @@ impl Catalog {
             .filter_map(|(_, id)| self.resources.get(id))
     }
 
+    /// The registries of a folder that have an export, in the order of their IDs.
+    pub(crate) fn exporting(&self, folder: &FolderId) -> Vec<ResourceId> {
+        let place = |id| (ResourceParent::Registry(folder.clone()), id);
+        let own = self
+            .exporting
+            .range(place(ResourceId::LOWEST)..=place(ResourceId::HIGHEST));
+        own.map(|(_, id)| *id).collect()
+    }
+
     /// Folders that have a registry or broker, registries' first; a folder that has both comes twice.
     pub fn folders(&self) -> impl Iterator<Item = &FolderId> {
         let mut last: Option<&ResourceParent> = None;

@@ -31,7 +31,7 @@ mod other_logins;
 mod permissions;
 #[cfg(test)]
 mod permissions_test;
-mod record_ends;
+
 mod reservations;
 mod resource;
 mod rule;
@@ -40,6 +40,7 @@ mod session_grant;
 mod tokens;
 mod topic_form;
 mod topic_names;
+mod user_index;
 mod user_limits;
 
 pub(crate) use access_changes::AccessRecord;

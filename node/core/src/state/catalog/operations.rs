@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ids::{FolderId, ResourceId},
-    state::catalog::record_ends::RecordEnds,
+    state::deadlines::Deadlines,
     time::{ClusterTime, WallTime},
 };
 
@@ -55,7 +55,7 @@ pub struct Operations {
     /// Operations of deleted resources whose ID another one has now: they are found by their own IDs alone.
     former: OrdSet<ResourceId>,
     /// When operations may be deleted, by the cluster's clock.
-    ends: RecordEnds,
+    ends: Deadlines<ResourceId>,
 }
 
 impl Operations {
@@ -68,7 +68,7 @@ impl Operations {
                 oldest.filter(|(at, _)| is_a_day_older(*at, now))
             };
             let over = match time {
-                Some(time) => self.ends.first_over(time),
+                Some(time) => self.ends.due(time).next(),
                 None => by_day().map(|(_, id)| *id),
             };
             match over {

@@ -51,7 +51,7 @@ impl Catalog {
             return None;
         };
         let identity = self.identity(id).cloned().unwrap_or_default();
-        let roles = identity.settings.roles.iter();
+        let roles = self.roles_of(principal, &identity).iter();
         let roles = roles
             .filter_map(|name| self.role(&principal.space, name).cloned())
             .collect();

@@ -45,7 +45,10 @@ impl Reservations {
     }
 
     pub(super) fn remove_space(&mut self, space: SpaceId) {
-        let own = self.0.keys().filter(|(of, _)| *of == space).cloned();
+        let later = self.0.range((space, Arc::<str>::default())..);
+        let own = later
+            .map(|(key, _)| key.clone())
+            .take_while(|(of, _)| *of == space);
         for key in own.collect::<Vec<_>>() {
             self.0.remove(&key);
         }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ids::{FolderId, ResourceId},
-    state::catalog::{Conflict, record_ends::RecordEnds},
+    state::{catalog::Conflict, deadlines::Deadlines},
     time::{ClusterTime, WallTime},
 };
 
@@ -146,8 +146,9 @@ pub struct Tokens {
     by_hash: OrdMap<TokenHash, ResourceId>,
     by_expiry: OrdSet<(WallTime, ResourceId)>,
     /// When tokens may be deleted, by the cluster's clock.
-    ends: RecordEnds,
+    ends: Deadlines<ResourceId>,
     accounts: OrdMap<ResourceId, Arc<ServiceAccount>>,
+    account_names: OrdMap<Arc<str>, ResourceId>,
 }
 
 impl Tokens {
@@ -172,7 +173,7 @@ impl Tokens {
         for _ in 0..EXPIRE_AT_ONCE {
             let by_day = || self.by_expiry.get_min().filter(|(at, _)| *at <= now);
             let over = match time {
-                Some(time) => self.ends.first_over(time),
+                Some(time) => self.ends.due(time).next(),
                 None => by_day().map(|(_, id)| *id),
             };
             match over {
@@ -231,13 +232,11 @@ impl Tokens {
         if self.accounts.len() >= MAX_ACCOUNTS {
             return Err(Conflict::TooMany);
         }
-        if let Some(by) = self
-            .accounts
-            .values()
-            .find(|other| other.name == account.name)
-        {
-            return Err(Conflict::NameTaken { by: by.id });
+        if let Some(&by) = self.account_names.get(&account.name) {
+            return Err(Conflict::NameTaken { by });
         }
+        self.account_names
+            .insert(Arc::clone(&account.name), account.id);
         self.accounts.insert(account.id, Arc::new(account));
         Ok(true)
     }
@@ -247,10 +246,9 @@ impl Tokens {
     /// # Errors
     /// When there is none.
     pub(crate) fn remove_account(&mut self, id: ResourceId) -> Result<(), Conflict> {
-        match self.accounts.remove(&id) {
-            Some(_) => Ok(()),
-            None => Err(Conflict::NotFound),
-        }
+        let account = self.accounts.remove(&id).ok_or(Conflict::NotFound)?;
+        self.account_names.remove(&account.name);
+        Ok(())
     }
 
     /// The token of a secret, if it is valid, with all tokens and accounts that it was made with.
@@ -371,7 +369,7 @@ impl Tokens {
     fn first_expired(&self, now: WallTime) -> Option<ResourceId> {
         let is_expired = |at: WallTime| at <= now;
         let (_, oldest) = self.by_expiry.get_min().filter(|(at, _)| is_expired(*at))?;
-        let first = self.ends.iter().find(|id| {
+        let first = self.ends.due(ClusterTime(u64::MAX)).find(|id| {
             let token = self.by_id.get(id);
             token
                 .and_then(|token| token.expires_at)

@@ -6,7 +6,7 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ids::{Incarnation, Index},
+    ids::{Incarnation, Index, SpaceId},
     state::{
         data_groups::{
             DataGroupId, Layout, PartitionPolicy, PartitionStatus, Relay, Relayed, Replicas,
@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-/// A clone is O(1). `held` is an index of `partitions`.
+/// A clone is O(1). `held` and `bytes` are indexes of `partitions`.
 #[derive(Clone, Debug, Default)]
 pub struct DataGroups {
     pub(in crate::state) totals: Totals,
@@ -27,6 +27,8 @@ pub struct DataGroups {
     layouts: OrdMap<SpoolId, Layout>,
     partitions: OrdMap<PartitionId, RemotePartition>,
     held: OrdSet<PartitionId>,
+    /// See [`Self::reported_bytes`]; never 0.
+    bytes: OrdMap<(u16, Option<SpaceId>), u64>,
     pub(in crate::state) switch: Option<Arc<Switch>>,
     /// Of the former partitions whose consumers have reported them; see [`super::RemainingKeys`].
     pub(in crate::state) remaining_keys: OrdMap<PartitionId, Arc<BTreeSet<u64>>>,
@@ -184,6 +186,11 @@ impl DataGroups {
             .map(|(id, partition)| (*id, partition))
     }
 
+    /// The backlog of the group with this number, in one space or in all.
+    pub(crate) fn reported_bytes(&self, number: u16, space: Option<SpaceId>) -> u64 {
+        self.bytes.get(&(number, space)).copied().unwrap_or(0)
+    }
+
     /// Of a partition's forwarder; `None` if that is the health of its integration.
     pub fn health_of(&self, id: PartitionId) -> Option<&Health> {
         let remote = self.partition(id).map(|remote| &remote.health);
@@ -247,10 +254,33 @@ impl DataGroups {
             true => self.held.insert(id),
             false => self.held.remove(&id),
         };
-        match partition {
+        if let Some(partition) = &partition {
+            self.count_bytes(id.number, partition, u64::saturating_add);
+        }
+        let before = match partition {
             Some(partition) => self.partitions.insert(id, partition),
             None => self.partitions.remove(&id),
         };
+        if let Some(before) = &before {
+            self.count_bytes(id.number, before, u64::saturating_sub);
+        }
+    }
+
+    fn count_bytes(
+        &mut self,
+        number: u16,
+        partition: &RemotePartition,
+        count: fn(u64, u64) -> u64,
+    ) {
+        for space in [None, Some(partition.policy.space)] {
+            match count(
+                self.reported_bytes(number, space),
+                partition.status.backlog.bytes,
+            ) {
+                0 => self.bytes.remove(&(number, space)),
+                bytes => self.bytes.insert((number, space), bytes),
+            };
+        }
     }
 
     pub fn records(&self) -> impl Iterator<Item = Record> {

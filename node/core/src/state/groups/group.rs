@@ -6,7 +6,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ids::{ConnId, Incarnation, NodeSlot, SessionKey, SpaceId},
+    ids::{ConnId, Incarnation, NodeSlot, Principal, SessionKey, SpaceId},
     protocol::{
         codec::{QoS, SubscriptionOptions},
         topic::TopicFilter,
@@ -62,6 +62,16 @@ pub struct Group {
 }
 
 impl Group {
+    pub(crate) fn members_of(
+        &self,
+        login: Principal,
+    ) -> impl Iterator<Item = (&Arc<SessionKey>, &Member)> {
+        let later = self
+            .members
+            .range(SessionKey::first_of(login.space, Some(login))..);
+        later.take_while(move |(key, _)| key.principal == login)
+    }
+
     pub fn connections(&self) -> impl Iterator<Item = &MemberConnection> {
         let members = self.members.values();
         members.filter_map(|member| member.connection.as_ref())

@@ -1,31 +1,38 @@
 //! All groups, by their spool, name, members and filters.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ids::{Incarnation, Principal, SessionKey, SpaceId},
+    ids::{Incarnation, LogPosition, Principal, SessionKey, SpaceId},
     limits::SPACE_GROUPS,
     protocol::topic::{TopicFilter, Trie},
     state::{
         catalog::{self, Catalog, DeviceTopic, TopicForm},
+        deadlines::Deadlines,
         groups::{Group, GroupName, GroupSubscription, LoginKind, Member},
         spools::SpoolId,
     },
     time::ClusterTime,
 };
 
-/// A clone is O(1). `spaces` and `memberships` are indexes of `groups`.
+const FIRST_SPOOL: SpoolId = SpoolId(LogPosition(0));
+const LAST_SPOOL: SpoolId = SpoolId(LogPosition(u64::MAX));
+
+/// A clone is O(1). `spaces`, `memberships`, `logins` and `consumers` are indexes of `groups`.
 #[derive(Clone, Debug, Default)]
 pub struct Groups {
     groups: OrdMap<SpoolId, Arc<Group>>,
     spaces: OrdMap<SpaceId, SpaceGroups>,
     /// By the filter as the client wrote it.
     memberships: OrdMap<Arc<SessionKey>, OrdMap<TopicFilter, SpoolId>>,
+    /// How many members each login has in a group; never 0.
+    logins: OrdMap<(Principal, SpoolId), u32>,
+    consumers: OrdSet<(Incarnation, SpoolId)>,
     /// Until when groups outlast their members.
-    kept: OrdMap<SpoolId, ClusterTime>,
+    kept: Deadlines<SpoolId>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -105,13 +112,20 @@ impl Groups {
         kinds
     }
 
-    /// The kept groups, and when each expires.
-    pub(crate) fn kept(&self) -> impl Iterator<Item = (SpoolId, ClusterTime)> {
-        self.kept.iter().map(|(spool, until)| (*spool, *until))
+    /// When the first kept group expires.
+    pub(crate) fn next_expiry(&self) -> Option<ClusterTime> {
+        self.kept.earliest()
+    }
+
+    /// The kept groups that have expired, in the order of their spools.
+    pub(crate) fn expired(&self, now: ClusterTime) -> Vec<SpoolId> {
+        let mut expired = Vec::from_iter(self.kept.due(now));
+        expired.sort_unstable();
+        expired
     }
 
     pub(crate) fn is_kept(&self, spool: SpoolId) -> bool {
-        self.kept.contains_key(&spool)
+        self.kept.get(&spool).is_some()
     }
 
     /// The group that a session has joined by this filter.
@@ -126,11 +140,29 @@ impl Groups {
 
     /// Whether the sessions of a login are in at least `count` groups.
     pub(crate) fn has_groups(&self, login: &Principal, count: usize) -> bool {
-        let from = SessionKey::first_of(login.space, Some(*login));
-        let own = self.memberships.range(from..);
-        let own = own.take_while(|(key, _)| key.principal == *login);
-        let (mut spools, mut seen) = (own.flat_map(|(_, own)| own.values()), BTreeSet::new());
-        count == 0 || spools.any(|spool| seen.insert(spool) && seen.len() == count)
+        count == 0 || self.of_login(*login).nth(count - 1).is_some()
+    }
+
+    /// The groups in which a session of this login is a member.
+    pub(crate) fn of_login(
+        &self,
+        login: Principal,
+    ) -> impl Iterator<Item = (SpoolId, &Arc<Group>)> {
+        let own = self
+            .logins
+            .range((login, FIRST_SPOOL)..=(login, LAST_SPOOL));
+        own.filter_map(|((_, spool), _)| Some((*spool, self.get(*spool)?)))
+    }
+
+    /// The groups that an incarnation dispatches, in the order of their spools.
+    pub(crate) fn of_consumer(
+        &self,
+        consumer: Incarnation,
+    ) -> impl Iterator<Item = (SpoolId, &Arc<Group>)> {
+        let own = self
+            .consumers
+            .range((consumer, FIRST_SPOOL)..=(consumer, LAST_SPOOL));
+        own.filter_map(|(_, spool)| Some((*spool, self.get(*spool)?)))
     }
 
     pub fn subscriptions(&self, key: &SessionKey) -> Vec<GroupSubscription> {
@@ -226,7 +258,11 @@ impl Groups {
 
     pub(crate) fn set_consumer(&mut self, spool: SpoolId, consumer: Option<Incarnation>) {
         if let Some(group) = self.groups.get_mut(&spool) {
-            Arc::make_mut(group).consumer = consumer;
+            if let Some(before) = std::mem::replace(&mut Arc::make_mut(group).consumer, consumer) {
+                self.consumers.remove(&(before, spool));
+            }
+            self.consumers
+                .extend(consumer.map(|consumer| (consumer, spool)));
         }
     }
 
@@ -243,12 +279,12 @@ impl Groups {
 
     /// Lets a group outlast its members, which an edit has locked out.
     pub fn keep(&mut self, spool: SpoolId, until: ClusterTime) {
-        self.kept.insert(spool, until);
+        self.kept.set(spool, until);
     }
 
     /// Undoes [`Self::keep`]. Returns whether the group has no member, which ends it.
     pub(crate) fn stop_keeping(&mut self, spool: SpoolId) -> bool {
-        self.kept.remove(&spool).is_some() && self.remove_if_empty(spool)
+        self.kept.remove(spool) && self.remove_if_empty(spool)
     }
 
     pub(crate) fn set_max_packet(
@@ -272,7 +308,11 @@ impl Groups {
         };
         let own = self.memberships.entry(Arc::clone(&key)).or_default();
         own.insert(group.name.asked.clone(), spool);
+        let login = key.principal;
         let before = group.members.insert(key, member);
+        if before.is_none() {
+            *self.logins.entry((login, spool)).or_default() += 1;
+        }
         group.connected += u32::from(member.connection.is_some());
         group.connected -= u32::from(before.is_some_and(|before| before.connection.is_some()));
     }
@@ -291,7 +331,11 @@ impl Groups {
         let Some(group) = self.groups.get_mut(&spool).map(Arc::make_mut) else {
             return false;
         };
-        group.members.remove(key);
+        if group.members.remove(key).is_some()
+            && let Some(count @ 2..) = self.logins.remove(&(key.principal, spool))
+        {
+            self.logins.insert((key.principal, spool), count - 1);
+        }
         group.max_packets.remove(key);
         if let Some(own) = self.memberships.get_mut(key) {
             own.remove(&group.name.asked);
@@ -316,6 +360,7 @@ impl Groups {
                 self.spaces.remove(&group.space);
             }
         }
+        self.set_consumer(spool, None);
         self.groups.remove(&spool);
         true
     }
@@ -346,7 +391,11 @@ impl Groups {
                 limits.map(move |(key, max)| Record::MaxPacket(spool, Arc::clone(key), *max));
             std::iter::once(head).chain(members).chain(limits)
         });
-        groups.chain(self.kept().map(|(spool, until)| Record::Kept(spool, until)))
+        groups.chain(
+            self.kept
+                .iter()
+                .map(|(spool, until)| Record::Kept(spool, until)),
+        )
     }
 
     /// # Errors

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ids::{FolderId, ResourceId, SpaceId},
+    ids::{FolderId, Incarnation, ResourceId, SpaceId},
     state::{
         integrations::{Integration, IntegrationStatus, StreamConnection},
         spools::SpoolId,
@@ -14,11 +14,13 @@ use crate::{
     time::WallTime,
 };
 
-/// A clone is O(1). `ids` and `routes` are indexes of `spools`.
+/// A clone is O(1). `ids`, `owners` and `routes` are indexes of `spools`.
 #[derive(Clone, Debug, Default)]
 pub struct Integrations {
     spools: OrdMap<SpoolId, (Arc<Integration>, IntegrationStatus)>,
     ids: OrdMap<ResourceId, SpoolId>,
+    /// No set is empty.
+    owners: OrdMap<Option<Incarnation>, OrdSet<SpoolId>>,
     routes: IntegrationRoutes,
     connections: OrdMap<(FolderId, Arc<str>), Arc<StreamConnection>>,
     /// Of the last login of each bridge.
@@ -153,6 +155,11 @@ impl Integrations {
             .map(|(integration, status)| (integration, status))
     }
 
+    /// Each owner with the backlogs of its integrations.
+    pub(crate) fn by_owner(&self) -> impl Iterator<Item = (Option<Incarnation>, &OrdSet<SpoolId>)> {
+        self.owners.iter().map(|(owner, spools)| (*owner, spools))
+    }
+
     pub fn routes(&self) -> &IntegrationRoutes {
         &self.routes
     }
@@ -190,6 +197,7 @@ impl Integrations {
             self.protocols.remove(&spool);
         }
         let status = self.status(spool).cloned().unwrap_or_default();
+        self.owners.entry(status.owner).or_default().insert(spool);
         self.spools.insert(spool, (integration, status));
     }
 
@@ -208,15 +216,30 @@ impl Integrations {
         spool: SpoolId,
         change: impl FnOnce(&mut IntegrationStatus),
     ) {
-        if let Some((_, status)) = self.spools.get_mut(&spool) {
-            change(status);
+        let Some((_, status)) = self.spools.get_mut(&spool) else {
+            return;
+        };
+        let before = status.owner;
+        change(status);
+        if status.owner != before {
+            self.owners.entry(status.owner).or_default().insert(spool);
+            self.remove_owner(before, spool);
+        }
+    }
+
+    fn remove_owner(&mut self, owner: Option<Incarnation>, spool: SpoolId) {
+        let own = self.owners.entry(owner).or_default();
+        own.remove(&spool);
+        if own.is_empty() {
+            self.owners.remove(&owner);
         }
     }
 
     pub fn remove(&mut self, spool: SpoolId) {
-        let Some((integration, _)) = self.spools.remove(&spool) else {
+        let Some((integration, status)) = self.spools.remove(&spool) else {
             return;
         };
+        self.remove_owner(status.owner, spool);
         self.ids.remove(&integration.id);
         self.protocols.remove(&spool);
         self.filtered.remove(&spool);

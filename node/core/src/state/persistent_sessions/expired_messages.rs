@@ -184,7 +184,7 @@ fn unsent_from(shared: &SharedQueue, sent: u64) -> u64 {
     from - shared.start
 }
 
-/// The expired messages from a position on, and the earliest expiry of the others.
+/// The expired messages from a position on, and a time before which no other expires.
 fn find(
     queue: &SessionQueue,
     from: u64,
@@ -195,6 +195,9 @@ fn find(
     for (position, reference) in queue.references(from..u64::MAX) {
         match held.expiry(reference) {
             expiry if expiry <= now => expired.push((position, reference)),
+            expiry if expiry.minus(queue.expiry_disorder) > now => {
+                return (expired, earliest.min(expiry.minus(queue.expiry_disorder)));
+            }
             expiry => earliest = earliest.min(expiry),
         }
     }

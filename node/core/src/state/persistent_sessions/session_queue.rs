@@ -49,6 +49,10 @@ pub struct SessionQueue {
     dropped_by: WindowUnit,
     /// No message that cannot have been sent expires earlier. It only saves searches, and may differ between nodes.
     pub(super) earliest_expiry: Tick,
+    /// No message expires more than this many ticks before one in front of it, so a search can stop early. This and the latest
+    /// expiry, from which it follows, may differ between nodes too.
+    pub(super) expiry_disorder: u32,
+    latest_expiry: Tick,
     /// The block with the message that is dropped next, and how many messages before it were dropped.
     oldest: Block,
     oldest_dropped: u8,
@@ -159,6 +163,8 @@ impl SessionQueue {
             dropped: 0..0,
             dropped_by: WindowUnit::default(),
             earliest_expiry: Tick::NEVER,
+            expiry_disorder: 0,
+            latest_expiry: Tick::default(),
             oldest: Block::default(),
             oldest_dropped: 0,
         }
@@ -226,6 +232,13 @@ impl SessionQueue {
     }
 
     pub(super) fn count(&mut self, message: &Message) {
+        if self.messages == 0 {
+            (self.expiry_disorder, self.latest_expiry) = (0, Tick::default());
+        }
+        self.expiry_disorder = self
+            .expiry_disorder
+            .max(self.latest_expiry.since(message.expiry));
+        self.latest_expiry = self.latest_expiry.max(message.expiry);
         self.messages += 1;
         self.bytes += bytes_of(message);
         self.earliest_expiry = self.earliest_expiry.min(message.expiry);

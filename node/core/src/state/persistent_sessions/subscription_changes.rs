@@ -8,7 +8,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -56,7 +56,11 @@ struct Space {
 #[derive(Clone, Debug)]
 enum FilterChanges {
     One(SessionNumber, ChangeCount),
-    Many(OrdMap<SessionNumber, ChangeCount>),
+    /// The set has the same sessions, by their newest change.
+    Many(
+        OrdMap<SessionNumber, ChangeCount>,
+        OrdSet<(LogPosition, SessionNumber)>,
+    ),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -154,13 +158,17 @@ impl FilterChanges {
         match changes {
             None => Self::One(session, first),
             Some(Self::One(same, known)) if same == session => Self::One(session, and(known)),
-            Some(Self::One(other, known)) => {
-                Self::Many(OrdMap::from_iter([(other, known), (session, first)]))
-            }
-            Some(Self::Many(mut all)) => {
+            Some(Self::One(other, known)) => Self::Many(
+                OrdMap::from_iter([(other, known), (session, first)]),
+                OrdSet::from_iter([(known.newest, other), (place, session)]),
+            ),
+            Some(Self::Many(mut all, mut by_time)) => {
                 let known = all.get(&session).map_or(first, |known| and(*known));
-                all.insert(session, known);
-                Self::Many(all)
+                if let Some(before) = all.insert(session, known) {
+                    by_time.remove(&(before.newest, session));
+                }
+                by_time.insert((known.newest, session));
+                Self::Many(all, by_time)
             }
         }
     }
@@ -176,11 +184,13 @@ impl FilterChanges {
                 (known.count > 1).then(|| Self::One(session, less(known)))
             }
             Self::One(..) => Some(self),
-            Self::Many(mut all) => {
-                if let Some(known) = all.remove(&session).filter(|known| known.count > 1) {
-                    all.insert(session, less(known));
+            Self::Many(mut all, mut by_time) => {
+                match all.remove(&session) {
+                    Some(known) if known.count > 1 => _ = all.insert(session, less(known)),
+                    Some(known) => _ = by_time.remove(&(known.newest, session)),
+                    None => {}
                 }
-                (!all.is_empty()).then_some(Self::Many(all))
+                (!all.is_empty()).then_some(Self::Many(all, by_time))
             }
         }
     }
@@ -189,9 +199,9 @@ impl FilterChanges {
         match self {
             Self::One(session, known) if known.newest >= since => sessions.push(*session),
             Self::One(..) => {}
-            Self::Many(all) => {
-                let recent = all.iter().filter(|(_, known)| known.newest >= since);
-                sessions.extend(recent.map(|(session, _)| *session));
+            Self::Many(_, by_time) => {
+                let recent = by_time.range((since, SessionNumber::default())..);
+                sessions.extend(recent.map(|(_, session)| *session));
             }
         }
     }

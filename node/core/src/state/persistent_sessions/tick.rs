@@ -22,6 +22,15 @@ impl Tick {
         Self((now.0 / TICK_MILLIS).min(u64::from(u32::MAX - 1)) as u32)
     }
 
+    /// The ticks since `earlier`; 0 if that is later.
+    pub(super) fn since(self, earlier: Self) -> u32 {
+        self.0.saturating_sub(earlier.0)
+    }
+
+    pub(super) fn minus(self, ticks: u32) -> Self {
+        Self(self.0.saturating_sub(ticks))
+    }
+
     pub(super) fn time(self) -> ClusterTime {
         ClusterTime(u64::from(self.0) * TICK_MILLIS)
     }

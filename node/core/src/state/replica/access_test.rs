@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{testing::*, *};
 use crate::{
     ids::{Actor, ClientId, Incarnation, Principal, SessionKey},
-    limits::{DEVICE_GROUPS, SPACE_GROUPS},
+    limits::{DEVICE_GROUPS, SPACE_GROUPS, SWEEP_BATCH},
     state::{
         catalog::{
             AccessEdit, CaTrust, Conflict, Credential, Edit, IdentitySettings, IdentityUpdate,
@@ -166,6 +166,81 @@ fn set_route(key: RouteKey, allows_anonymous: bool) -> AccessEdit {
             allows_any_login: false,
         },
     }
+}
+
+#[test]
+fn the_roles_of_an_issuer_take_effect_at_once_and_are_stored_in_steps() {
+    use cost_state::{access, enroll, set_issuer};
+
+    let mut cluster = Cluster::new();
+    for role in ["a", "b", "c", "own"] {
+        cluster.edit(set_role(role)).unwrap();
+    }
+    cluster.edit(set_issuer(space(), "issuer", "a")).unwrap();
+    let names = Vec::from_iter((0..SWEEP_BATCH + 4).map(|number| format!("u{number:03}")));
+    cluster.log.run(
+        cluster.node,
+        names
+            .iter()
+            .map(|name| access(enroll(space(), name)))
+            .collect(),
+    );
+    let [.., follower, edited, chosen, early] = &names[..] else {
+        unreachable!()
+    };
+    let roles = |cluster: &Cluster, name: &str| {
+        let catalog = cluster.log.replica.catalog();
+        let identity = catalog.identity(&id(name)).unwrap();
+        [
+            identity.settings.roles.concat(),
+            catalog.roles_of(&principal(name), identity).concat(),
+        ]
+    };
+    cluster.import(vec![user(early, early, &["b"])]).unwrap();
+
+    let revoked = cluster.edit(set_issuer(space(), "issuer", "b"));
+    assert_eq!(revoked, Ok(vec![RevokedAccess::Recheck(space(), None)]));
+    assert_eq!(roles(&cluster, &names[0]), ["b", "b"]);
+    assert_eq!(roles(&cluster, follower), ["a", "b"]);
+    cluster
+        .import(vec![
+            user(edited, edited, &["a"]),
+            user(chosen, chosen, &["own"]),
+        ])
+        .unwrap();
+    cluster.edit(enroll(space(), "late")).unwrap();
+
+    // The second change waits for the first, and its roles stay in use although the issuer is gone.
+    cluster.edit(set_issuer(space(), "issuer", "c")).unwrap();
+    cluster
+        .edit(AccessEdit::DeleteIssuer {
+            space: space(),
+            id: id("issuer"),
+        })
+        .unwrap();
+    assert_eq!(roles(&cluster, follower), ["b", "c"]);
+    let deletion = |name: &str| AccessEdit::DeleteRole {
+        space: space(),
+        name: name.into(),
+    };
+    assert_eq!(
+        cluster.edit(deletion("c")),
+        Err(Conflict::RoleInUse { by: id("issuer") })
+    );
+    while cluster.log.replica.catalog().is_passing_roles() {
+        cluster.run(Command::Expire { at: cost_state::AT });
+    }
+    for (name, role) in [
+        (&*names[0], "c"),
+        (follower, "c"),
+        (edited, "c"),
+        ("late", "c"),
+        (chosen, "own"),
+        (early, "b"),
+    ] {
+        assert_eq!(roles(&cluster, name), [role, role], "{name}");
+    }
+    cluster.edit(deletion("a")).unwrap();
 }
 
 #[test]

@@ -208,6 +208,15 @@ impl Replica {
         held.map(|id| id.spool.partition()).collect()
     }
 
+    /// Those of [`Self::held_spools`] that are at twice a limit.
+    pub(crate) fn overfull_spools(&self) -> HeldPartitions {
+        if self.data_groups.is_unused() {
+            return self.spools.overfull().clone();
+        }
+        let held = self.held_spools().into_iter();
+        held.filter(|id| self.is_overfull(id.spool)).collect()
+    }
+
     /// The incarnation that dispatches or forwards the records of a partition, when its generation is consumed.
     pub fn consumer_of(&self, id: PartitionId) -> Option<Incarnation> {
         match self.data_groups.group_of(id) {

@@ -40,6 +40,12 @@ mod clock_test;
 #[cfg(test)]
 mod config_file_test;
 #[cfg(test)]
+mod cost_cases;
+#[cfg(test)]
+mod cost_state;
+#[cfg(test)]
+pub(crate) mod cost_test;
+#[cfg(test)]
 mod data_groups_test;
 #[cfg(test)]
 mod departures_test;

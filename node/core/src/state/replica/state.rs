@@ -124,7 +124,7 @@ impl Replica {
         let is_known = !matches!(self.clock.older, Some(LegacyEnd::Session(_)));
         let session = is_known.then(|| self.persistent_sessions.next_end());
         let will = self.delayed_wills.next().map(|(due, _)| due);
-        let group = self.groups.kept().map(|(_, until)| until).min();
+        let group = self.groups.next_expiry();
         // Shards skip expired messages themselves, so their removal can share a step.
         let retained = self.retained.next_expiry();
         let retained = retained.map(|at| at.round_up(Duration::from_secs(1)));

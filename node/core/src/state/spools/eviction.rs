@@ -54,7 +54,7 @@ impl Spools {
         let mut changes = self.store(id, block, limits);
         while let Some(payer) = self.payer(id, limits, owners) {
             if payer != id {
-                // Choosing a payer looks at every partition, so one choice makes up for the whole block.
+                // Choosing a payer looks at every partition under the limit, so one choice makes up for the whole block.
                 let dropped = self.update(payer, |victim| {
                     let (kept, mut dropped) = (
                         victim
@@ -145,9 +145,16 @@ impl Spools {
     }
 
     fn backlogs(&self, scope: Option<SpaceId>, owners: &dyn SpoolOwners) -> Vec<Backlog> {
-        let partitions = self.partitions.iter().filter(|(_, (space, partition))| {
-            partition.bytes() > 0 && scope.is_none_or(|scope| scope == *space)
-        });
+        let partitions = match scope {
+            Some(space) => Vec::from_iter(
+                self.of_space(space)
+                    .filter_map(|id| self.partitions.get_key_value(&id)),
+            ),
+            None => Vec::from_iter(&self.partitions),
+        };
+        let partitions = partitions
+            .into_iter()
+            .filter(|(_, (_, partition))| partition.bytes() > 0);
         let backlogs = partitions.map(|(id, (space, partition))| Backlog {
             tenant: owners.tenant(id.spool, space),
             space: *space,

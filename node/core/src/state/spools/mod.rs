@@ -8,6 +8,7 @@ mod chunk;
 mod chunk_times;
 mod eviction;
 mod generation;
+mod held;
 mod limits;
 mod offset_set;
 mod partition;

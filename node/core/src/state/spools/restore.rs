@@ -102,7 +102,9 @@ impl Spools {
                     ..Partition::default()
                 };
                 self.insert(id, space, partition);
-                self.held.extend(is_held.then_some(id));
+                if is_held {
+                    self.hold(id);
+                }
             }
             Kind::Chunk(info, data) => return self.restore_chunk(info, data, None),
             Kind::StreamChunk(info, data, times) => {

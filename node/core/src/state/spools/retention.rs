@@ -5,7 +5,9 @@ use std::{ops::Range, sync::Arc, time::Duration};
 use bytes::Bytes;
 
 use crate::{
-    state::spools::{Chunk, ChunkReadError, ChunkTimes, Partition, PartitionId, Segment, Spools},
+    state::spools::{
+        Chunk, ChunkReadError, ChunkTimes, Partition, PartitionId, Segment, SpoolId, Spools,
+    },
     time::{ClusterTime, WallTime},
 };
 
@@ -94,6 +96,13 @@ impl Partition {
 }
 
 impl Spools {
+    /// The streams in which [`Self::apply_retention`] may have something to do, in order.
+    pub(in crate::state) fn due_for_retention(&self, now: ClusterTime) -> Vec<SpoolId> {
+        let mut due = Vec::from_iter(self.retention.due(now));
+        due.sort_unstable();
+        due
+    }
+
     /// Seals blocks of `chunk_age`, and drops the chunks that are older than `max_age` or exceed the partition's own limit.
     /// No chunk spans more than `span`, since it stays until its newest block expires. Returns `None` if nothing was due, and
     /// otherwise the new chunks.
@@ -114,6 +123,7 @@ impl Spools {
             oldest.filter(|time| now.since(*time) >= chunk_age)
         };
         if due(partition).is_none() && !is_surplus(partition) {
+            self.schedule_retention(id, (max_age, chunk_age));
             return None;
         }
         let sealed = self.update(id, |partition| {
@@ -131,7 +141,29 @@ impl Spools {
             sealed
         });
         self.release_held();
+        self.schedule_retention(id, (max_age, chunk_age));
         sealed
+    }
+
+    /// Any change of the partition or of the limits makes it due again.
+    fn schedule_retention(&mut self, id: PartitionId, (max_age, chunk_age): (Duration, Duration)) {
+        let next = self.partition(id).and_then(|partition| {
+            let seal = partition
+                .blocks
+                .get_min()
+                .map(|(_, block)| block.time + chunk_age);
+            let times = partition
+                .chunks
+                .get_min()
+                .and_then(|(_, chunk)| chunk.times());
+            seal.into_iter()
+                .chain(times.map(|times| times.newest_block + max_age))
+                .min()
+        });
+        match next {
+            Some(at) => self.retention.set(id.spool, at),
+            None => _ = self.retention.remove(id.spool),
+        }
     }
 
     pub(in crate::state) fn set_dropped_until(&mut self, id: PartitionId, time: Option<WallTime>) {

@@ -6,9 +6,13 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ids::{NodeId, SpaceId},
+    ids::{LogPosition, NodeId, SpaceId},
     limits::{OPEN_SPOOL_BYTES, SPACE_GROUPS},
-    state::spools::{Block, Chunk, Partition, PartitionId, SpoolBacklog, SpoolId, SpoolLimits},
+    state::{
+        deadlines::Deadlines,
+        spools::{Block, Chunk, Partition, PartitionId, SpoolBacklog, SpoolId, SpoolLimits},
+    },
+    time::ClusterTime,
 };
 
 /// The full partitions of spaces that hold publishers.
@@ -18,7 +22,13 @@ pub type HeldPartitions = OrdSet<PartitionId>;
 #[derive(Clone, Debug, Default)]
 pub struct Spools {
     pub(super) partitions: OrdMap<PartitionId, (SpaceId, Arc<Partition>)>,
+    by_space: OrdSet<(SpaceId, PartitionId)>,
     pub(super) held: HeldPartitions,
+    /// The held partitions that are at twice a limit, and those that are no longer full; see `held.rs`.
+    pub(super) overfull: HeldPartitions,
+    pub(super) releasable: HeldPartitions,
+    /// Retention has nothing to do in a stream before this time. It only saves work, and may differ between nodes.
+    pub(super) retention: Deadlines<SpoolId>,
     /// The settings of each node.
     pub(super) limits: OrdMap<NodeId, SpoolLimits>,
     spaces: OrdMap<SpaceId, u64>,
@@ -63,6 +73,16 @@ impl Spools {
     pub fn chunks(&self) -> impl Iterator<Item = &Arc<Chunk>> {
         let partitions = self.partitions.values();
         partitions.flat_map(|(_, partition)| partition.chunks.values())
+    }
+
+    /// The partitions of a space, in order.
+    pub(crate) fn of_space(&self, space: SpaceId) -> impl Iterator<Item = PartitionId> {
+        let later = self
+            .by_space
+            .range((space, SpoolId(LogPosition(0)).partition())..);
+        later
+            .take_while(move |(of, _)| *of == space)
+            .map(|(_, id)| *id)
     }
 
     pub(crate) fn held(&self) -> &HeldPartitions {
@@ -115,10 +135,20 @@ impl Spools {
 
     /// `None` forgets the node.
     pub(crate) fn set_limits(&mut self, node: NodeId, limits: Option<SpoolLimits>) {
+        let before = self.limits();
         match limits {
             Some(limits) => self.limits.insert(node, limits),
             None => self.limits.remove(&node),
         };
+        if self.limits() != before {
+            self.review_all_held();
+            let streams = self
+                .partitions
+                .range(SpoolId::of_integration(0).to_stream().partition()..);
+            for (id, _) in streams {
+                self.retention.set(id.spool, ClusterTime(0));
+            }
+        }
         self.release_held();
     }
 
@@ -133,7 +163,9 @@ impl Spools {
         };
         self.create(id, *space);
         self.update(id, |new| new.clone_from(partition));
-        self.held.extend(from.held.contains(&id).then_some(id));
+        if from.held.contains(&id) {
+            self.hold(id);
+        }
     }
 
     /// Leaves offsets of a partition unused. `later` maps its next offset to a higher one.
@@ -163,11 +195,14 @@ impl Spools {
     /// Returns how many records were pending.
     pub fn remove(&mut self, id: PartitionId) -> u64 {
         let removed = self.update(id, std::mem::take);
-        if self.partitions.remove(&id).is_some() {
-            match self.origins.get(&origin(id)).copied().unwrap_or(1) {
-                1 => self.origins.remove(&origin(id)),
-                count => self.origins.insert(origin(id), count - 1),
-            };
+        if let Some((space, _)) = self.partitions.remove(&id) {
+            self.by_space.remove(&(space, id));
+            self.retention.remove(id.spool);
+            match self.origins.remove(&origin(id)) {
+                Some(count @ 2..) => _ = self.origins.insert(origin(id), count - 1),
+                _ => self.review_all_held(),
+            }
+            self.review(id, self.enforced_limits());
         }
         self.release_held();
         removed.map_or(0, |partition| partition.pending())
@@ -175,25 +210,6 @@ impl Spools {
 
     pub(crate) fn space_of(&self, id: PartitionId) -> Option<SpaceId> {
         self.partitions.get(&id).map(|(space, _)| *space)
-    }
-
-    /// Whether a partition that holds publishers takes nothing more, not even what cannot wait: it is at twice a limit.
-    pub(crate) fn is_overfull(&self, id: PartitionId) -> bool {
-        let Some((space, partition)) = self.partitions.get(&id).filter(|_| self.held.contains(&id))
-        else {
-            return false;
-        };
-        let limits = partition.limits(self.enforced_limits());
-        partition.bytes() / 2 > limits.spool_bytes
-            || self
-                .spaces
-                .get(space)
-                .is_some_and(|bytes| bytes / 2 > limits.space_bytes)
-            || (self.sealed_bytes + self.open_bytes) / 2 > limits.cluster_bytes
-    }
-
-    pub(crate) fn overfull(&self) -> impl Iterator<Item = PartitionId> {
-        self.held.iter().copied().filter(|id| self.is_overfull(*id))
     }
 
     /// Appends a block as below feature level 8, where only the spools of integrations are evicted.
@@ -238,8 +254,13 @@ impl Spools {
     /// `partition` has no records.
     pub(super) fn insert(&mut self, id: PartitionId, space: SpaceId, partition: Partition) {
         let before = self.partitions.insert(id, (space, Arc::new(partition)));
+        self.by_space.insert((space, id));
         if before.is_none() {
-            *self.origins.entry(origin(id)).or_default() += 1;
+            let count = self.origins.entry(origin(id)).or_default();
+            *count += 1;
+            if *count == 1 {
+                self.review_all_held();
+            }
         }
     }
 
@@ -261,13 +282,6 @@ impl Spools {
             self.seal_large(&mut changes.sealed);
         }
         changes
-    }
-
-    pub(super) fn hold(&mut self, id: PartitionId) {
-        // Shards compare the set by its address.
-        if !self.held.contains(&id) {
-            self.held.insert(id);
-        }
     }
 
     /// The newest message stays, even if it alone exceeds a limit.
@@ -339,16 +353,12 @@ impl Spools {
             .map(|(id, _)| *id)
     }
 
-    pub(super) fn release_held(&mut self) {
-        if self.held.is_empty() {
-            return;
-        }
-        let limits = self.enforced_limits();
-        let held = self.held.iter().copied();
-        let released: Vec<_> = held.filter(|id| !self.is_full(*id, limits)).collect();
-        for id in released {
-            self.held.remove(&id);
-        }
+    /// The bytes of a space, and those of all spaces.
+    pub(super) fn shared_bytes(&self, space: &SpaceId) -> [u64; 2] {
+        [
+            self.spaces.get(space).copied().unwrap_or(0),
+            self.sealed_bytes + self.open_bytes,
+        ]
     }
 
     /// Seals the partitions with at least half the average of open bytes. That frees half of them or more, so this
@@ -362,22 +372,32 @@ impl Spools {
         }
     }
 
-    /// Changes a partition and keeps the sums.
+    /// Changes a partition, and keeps the sums and indexes.
     pub(super) fn update<T>(
         &mut self,
         id: PartitionId,
         change: impl FnOnce(&mut Partition) -> T,
     ) -> Option<T> {
         let (space, partition) = self.partitions.get_mut(&id)?;
-        let partition = Arc::make_mut(partition);
+        let (space, partition) = (*space, Arc::make_mut(partition));
         let (sealed, open) = (partition.sealed_bytes, partition.open_bytes);
+        let before = [
+            self.spaces.get(&space).copied().unwrap_or(0),
+            self.sealed_bytes + self.open_bytes,
+        ];
         let result = change(partition);
         self.sealed_bytes = self.sealed_bytes - sealed + partition.sealed_bytes;
         self.open_bytes = self.open_bytes - open + partition.open_bytes;
-        match self.spaces.get(space).unwrap_or(&0) - sealed - open + partition.bytes() {
-            0 => self.spaces.remove(space),
-            bytes => self.spaces.insert(*space, bytes),
+        match before[0] - sealed - open + partition.bytes() {
+            0 => self.spaces.remove(&space),
+            bytes => self.spaces.insert(space, bytes),
         };
+        if id.spool.is_of_stream() {
+            self.retention.set(id.spool, ClusterTime(0));
+        }
+        if !self.held.is_empty() {
+            self.review_held_after_change(id, space, before);
+        }
         Some(result)
     }
 }

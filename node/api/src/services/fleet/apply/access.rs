@@ -190,8 +190,10 @@ impl Planner<'_> {
             let Some(id) = before.login_named(&space.id, &table.name) else {
                 continue;
             };
-            if let Some((old, new)) = before.identity(&id).zip(self.trial.catalog().identity(&id))
-                && old.settings.roles != new.settings.roles
+            let after = self.trial.catalog();
+            if let Some((old, new)) = before.identity(&id).zip(after.identity(&id))
+                && let Some(user) = after.get(&id)
+                && old.settings.roles != after.roles_of(&user.principal(), new)
             {
                 let update = IdentityUpdate {
                     id,

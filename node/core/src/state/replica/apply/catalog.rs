@@ -133,6 +133,7 @@ impl Replica {
             } => {
                 let settings = (**settings).clone();
                 self.catalog.update(*id, *expected, settings, version)?;
+                self.update_partitions_of(id, step.effects);
                 plain
             }
             Edit::SetDisabled { registry, disabled } => {

@@ -109,7 +109,7 @@ impl Replica {
     }
 
     /// Ends some persistent sessions whose time is over, removes some messages that ended ones left, and gives changed
-    /// limits to some. Also publishes due wills and removes expired retained messages.
+    /// limits to some. Also publishes due wills, removes expired retained messages, and stores an issuer's new roles in some users.
     pub(super) fn expire(&mut self, step: &mut CommandContext<'_>, at: WallTime) -> Outcome {
         let expired = match self.time() {
             None => self
@@ -128,6 +128,7 @@ impl Replica {
         self.persistent_sessions.remove_ended(SWEEP_BATCH);
         self.expire_kept_groups(step);
         self.limit_next_sessions(step);
+        self.catalog.continue_passing_roles(step.position);
         self.publish_due_wills(step, budget);
         self.retained.remove_expired(self.clock.time, SWEEP_BATCH);
         Outcome::Done(step.position)

@@ -143,7 +143,10 @@ impl Replica {
                     self.update_partitions(spool, effects)
                 }
                 Effect::SpoolChanged(spool) => self.finish_generation(spool, effects),
-                Effect::Catalog { .. } => has_catalog_changed = true,
+                // From feature level 11 on, the edit itself calls `update_partitions_of`.
+                Effect::Catalog { .. } => {
+                    has_catalog_changed = self.level < FeatureLevel::RELEASE_0_7
+                }
                 _ => {}
             }
         }

@@ -49,7 +49,7 @@ impl Replica {
             self.staying_members(group)
                 .any(|key| key.principal != *user && sessions.number(key).is_some())
         };
-        let groups = self.groups_of(user).filter(|(_, group)| !is_kept(group));
+        let groups = self.groups_of(*user).filter(|(_, group)| !is_kept(group));
         let backlogs = groups.map(|(spool, _)| self.backlog(spool).messages);
         queues
             .map(|queue| u64::from(queue.messages))
@@ -380,7 +380,7 @@ impl Replica {
         let is_unknown = |(spool, _): (SpoolId, &Group)| {
             self.is_partitioned(spool) && self.is_being_pruned(spool)
         };
-        self.undelivered_of(user) > 0 || self.groups_of(user).any(is_unknown)
+        self.undelivered_of(user) > 0 || self.groups_of(*user).any(is_unknown)
     }
 
     /// While its target is behind, it takes new messages: the file may be wrong. Under load it would never be empty, though.
@@ -423,17 +423,9 @@ impl Replica {
             .any(|id| self.data_groups.partition(id).is_some())
     }
 
-    fn groups_of<'a>(
-        &'a self,
-        user: &Principal,
-    ) -> impl Iterator<Item = (SpoolId, &'a Group)> + use<'a> {
-        let (user, from) = (*user, SessionKey::first_of(user.space, Some(*user)));
-        let groups = self.groups.of_space(&user.space);
-        let own = groups.filter(move |(_, group)| {
-            let mut members = group.members.range(from.clone()..);
-            members.next().is_some_and(|(key, _)| key.principal == user)
-        });
-        Vec::from_iter(own.map(|(spool, group)| (spool, &**group))).into_iter()
+    fn groups_of(&self, user: Principal) -> impl Iterator<Item = (SpoolId, &Group)> {
+        let groups = self.groups.of_login(user);
+        groups.map(|(spool, group)| (spool, &**group))
     }
 
     /// Those that are neither deleted nor about to be.

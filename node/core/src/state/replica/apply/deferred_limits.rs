@@ -69,22 +69,24 @@ impl Replica {
     pub(super) fn would_drop(&self, object: &ObjectKey, (bytes, at_limit): Limit) -> bool {
         let most = self.spools.limits().spool_bytes;
         let effective = |bytes: Option<u64>| bytes.unwrap_or(most).min(most);
-        let is_affected = |one: &Integration| match object {
+        let affected = match object {
             ObjectKey::Connection(folder, database) => {
-                let registry = self.catalog.get(&one.space.id());
-                one.stream.is_some()
-                    && registry.is_some_and(|registry| {
-                        self.catalog.folder(registry).as_ref() == Some(folder)
-                            && registry
-                                .exports
-                                .iter()
-                                .any(|export| export.database == *database)
-                    })
+                let registries = self.catalog.exporting(folder).into_iter().filter(|id| {
+                    let mut exports = self
+                        .catalog
+                        .get(id)
+                        .into_iter()
+                        .flat_map(|one| &one.exports);
+                    exports.any(|export| export.database == *database)
+                });
+                let own =
+                    registries.flat_map(|id| self.integrations.of_space(&SpaceId::Registry(id)));
+                Vec::from_iter(own.filter(|one| one.stream.is_some()))
             }
             ObjectKey::Integration(space, name) => {
-                one.stream.is_none() && (one.space, &one.settings.name) == (*space, name)
+                Vec::from_iter(self.integrations.named(space, name))
             }
-            _ => false,
+            _ => Vec::new(),
         };
         let is_exceeded = |one: &Integration| {
             let is_stricter = one.settings.at_limit != AtLimit::DropOldest
@@ -98,9 +100,7 @@ impl Replica {
                 && (backlogs.any(|backlog| backlog.bytes > effective(bytes))
                     || spools.into_iter().any(|spool| self.is_held(spool)))
         };
-        let mut integrations = self.integrations.iter().map(|(one, _)| one);
-        at_limit == AtLimit::DropOldest
-            && integrations.any(|one| is_affected(one) && is_exceeded(one))
+        at_limit == AtLimit::DropOldest && affected.into_iter().any(|one| is_exceeded(one))
     }
 
     pub(super) fn limit_edit(

@@ -155,8 +155,7 @@ impl Replica {
             let mut nodes = group.connections().map(|member| member.address.incarnation);
             nodes.find(|node| self.nodes.running_slot(*node).is_some())
         };
-        let groups = self.groups.iter();
-        let orphans = groups.filter(|(_, group)| group.consumer == Some(ended));
+        let orphans = self.groups.of_consumer(ended);
         let moves: Vec<_> = orphans
             .map(|(spool, group)| (spool, successor(group)))
             .collect();

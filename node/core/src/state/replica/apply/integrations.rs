@@ -9,7 +9,7 @@ use crate::{
     limits::SPACE_INTEGRATIONS,
     protocol::topic::TopicFilter,
     state::{
-        catalog::{Conflict, ResourceParent, Status},
+        catalog::{Conflict, Status},
         data_groups::{DataGroup, Relayed},
         integrations::{Integration, IntegrationEdit, IntegrationSettings},
         replica::{Effect, FeatureLevel, Replica, apply::CommandContext},
@@ -74,16 +74,7 @@ impl Replica {
             self.spools.limits(),
             (group.relay.bytes() + block.data.len()) as u64,
         );
-        let bytes = |space: Option<SpaceId>| {
-            let all = self.data_groups.partitions();
-            let counted = all.filter(|(other, one)| {
-                other.number == id.number && space.is_none_or(|space| space == one.policy.space)
-            });
-            added
-                + counted
-                    .map(|(_, one)| one.status.backlog.bytes)
-                    .sum::<u64>()
-        };
+        let bytes = |space| added + self.data_groups.reported_bytes(id.number, space);
         let fits = added + own.status.backlog.bytes
             <= limits
                 .spool_bytes
@@ -269,15 +260,13 @@ impl Replica {
         let running = self.nodes().filter_map(|node| node.incarnation);
         let mut loads: Vec<(usize, Incarnation)> = running.map(|node| (0, node)).collect();
         let mut orphans = Vec::new();
-        for (integration, status) in self.integrations.iter() {
-            match loads
-                .iter_mut()
-                .find(|(_, node)| Some(*node) == status.owner)
-            {
-                Some((load, _)) => *load += 1,
-                None => orphans.push(integration.spool),
+        for (owner, spools) in self.integrations.by_owner() {
+            match loads.iter_mut().find(|(_, node)| Some(*node) == owner) {
+                Some((load, _)) => *load = spools.len(),
+                None => orphans.extend(spools.iter().copied()),
             }
         }
+        orphans.sort_unstable();
         for spool in orphans {
             let owner = loads.iter_mut().min().map(|(load, node)| {
                 *load += 1;
@@ -290,11 +279,7 @@ impl Replica {
     }
 
     fn sync_exports(&mut self, step: &mut CommandContext<'_>, at: WallTime, folder: &FolderId) {
-        let registries = self
-            .catalog
-            .list(&ResourceParent::Registry(folder.clone()), None);
-        let exporting = registries.filter(|registry| !registry.exports.is_empty());
-        for registry in exporting.map(|registry| registry.id).collect::<Vec<_>>() {
+        for registry in self.catalog.exporting(folder) {
             self.sync_export(step, at, registry);
         }
     }

@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use crate::{
-    ids::{Incarnation, LogPosition},
+    ids::{Incarnation, LogPosition, ResourceId},
     state::{
         data_groups::{
             DataGroup, Layout, PartitionPolicy, PartitionStatus, Relayed, RemainingKeys,
@@ -150,6 +150,18 @@ impl Replica {
             }
         }
         is_new
+    }
+
+    /// To be called when the settings of a resource have changed: the labels of a space are part of its spools' policy.
+    pub(super) fn update_partitions_of(&mut self, id: &ResourceId, effects: &mut Vec<Effect>) {
+        if self.level >= FeatureLevel::RELEASE_0_7
+            && !self.data_groups.is_unused()
+            && let Some(space) = self.catalog.space(id)
+        {
+            for partition in Vec::from_iter(self.spools.of_space(space)) {
+                self.update_partitions(partition.spool, effects);
+            }
+        }
     }
 
     /// Gives the partitions of a spool its present policy, or removes them if it was deleted.

@@ -27,11 +27,7 @@ impl Replica {
     ) {
         let time = self.time_of(Some(time));
         let (space, topic, qos) = (&message.space, message.topic.as_str(), message.qos);
-        let held = (qos == QoS::AtMostOnce).then(|| self.held_spools());
-        let is_held = |spool: SpoolId| {
-            held.as_ref()
-                .is_some_and(|held| held.contains(&spool.partition()))
-        };
+        let is_held = |spool: SpoolId| qos == QoS::AtMostOnce && self.is_held(spool);
         let mut blocks: Vec<(SpoolId, Block)> = Vec::new();
 
         // Spools share the memory of equal records.

@@ -198,10 +198,7 @@ pub(super) fn change_spools<T>(
     change: impl FnOnce(&mut Spools) -> T,
 ) -> T {
     // One change only adds or only removes.
-    let counts = |spools: &Spools| match spools.held().len() {
-        0 => (0, 0),
-        held => (held, spools.overfull().count()),
-    };
+    let counts = |spools: &Spools| (spools.held().len(), spools.overfull().len());
     let before = counts(spools);
     let result = change(spools);
     if counts(spools) != before {

@@ -167,8 +167,10 @@ impl Replica {
 
     /// After a step of the cluster clock.
     pub(super) fn expire_streams(&mut self, step: &mut CommandContext<'_>) {
-        for stream in self.streams.clone().iter() {
-            self.apply_retention(step, stream);
+        for spool in self.spools.due_for_retention(self.clock.time) {
+            if let Some(stream) = self.streams.get(spool).cloned() {
+                self.apply_retention(step, &stream);
+            }
         }
     }
 
@@ -231,8 +233,16 @@ impl Replica {
         self.change_spools(step, |spools| spools.remove(id));
         self.integrations.remove_route(stream.space, stream.spool);
         self.streams.remove(stream, next_offset);
-        for (backlog, replay) in self.streams.clone().replays() {
-            if replay.stream == stream.spool && replay.is_running() {
+        for backlog in Vec::from_iter(
+            self.integrations
+                .of_space(&stream.space)
+                .iter()
+                .map(|one| one.spool),
+        ) {
+            if let Some(replay) = self.streams.replay(backlog)
+                && replay.stream == stream.spool
+                && replay.is_running()
+            {
                 let ended = Replay {
                     state: ReplayState::StreamDeleted,
                     missed: replay.missed.max(replay.total - replay.scanned),

@@ -2,10 +2,14 @@
 //!
 //! A suspended member has no connection in its group, so it gets nothing. Its shard joins again once the rules allow it.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use crate::{
-    ids::{SessionKey, SpaceId},
+    ids::{Actor, Principal, SessionKey, SpaceId},
     state::{
         catalog::{Reservations, RevokedAccess, Status},
         groups::{Group, LoginKind},
@@ -60,21 +64,22 @@ impl Replica {
             .iter()
             .filter_map(scope)
             .collect();
-        let spaces: BTreeSet<_> = scopes.iter().map(|(space, _)| *space).collect();
-        for space in spaces {
-            let is_affected = |key: &SessionKey| {
-                scopes.contains(&(space, None))
-                    || scopes.contains(&(space, Some(key.principal.actor)))
+        // The order of the groups reaches the relays of data groups, so it must stay that of `Groups::of_space`.
+        let mut affected = BTreeMap::new();
+        for (space, actor) in scopes {
+            let mut groups = match actor {
+                Some(actor) => Vec::from_iter(self.groups.of_login(Principal { space, actor })),
+                None => Vec::from_iter(self.groups.of_space(&space)),
             };
-            let groups = self.groups.of_space(&space);
-            let groups =
-                groups.filter(|(_, group)| group.members.keys().any(|key| is_affected(key)));
-            let groups: Vec<_> = groups
-                .map(|(spool, group)| (spool, Arc::clone(group)))
-                .collect();
+            groups.retain(|(_, group)| !group.members.is_empty());
             for (spool, group) in groups {
-                self.review_group(step, spool, &group);
+                let entry = affected.entry((space, group.kind, Arc::clone(&group.name)));
+                let (.., actors) = entry.or_insert_with(|| (spool, Arc::clone(group), Vec::new()));
+                actors.push(actor);
             }
+        }
+        for (spool, group, actors) in affected.into_values() {
+            self.review_group(step, (spool, &group), &actors);
         }
     }
 
@@ -105,11 +110,7 @@ impl Replica {
     }
 
     pub(super) fn expire_kept_groups(&mut self, step: &mut CommandContext<'_>) {
-        let due = self
-            .groups
-            .kept()
-            .filter(|(_, until)| *until <= self.clock.time);
-        for spool in due.map(|(spool, _)| spool).collect::<Vec<_>>() {
+        for spool in self.groups.expired(self.clock.time) {
             self.stop_keeping(step, spool);
         }
     }
@@ -149,19 +150,36 @@ impl Replica {
         })
     }
 
-    fn review_group(&mut self, step: &mut CommandContext<'_>, spool: SpoolId, group: &Group) {
-        let mut has_active = false;
-        for (key, member) in &group.members {
-            if !self.is_revoked(key) && !self.is_suspended(group, key) {
-                has_active = true;
-            } else if member.connection.is_some() {
+    fn is_active(&self, group: &Group, key: &SessionKey) -> bool {
+        !self.is_revoked(key) && !self.is_suspended(group, key)
+    }
+
+    /// `actors` are the logins that an edit concerns; `None` stands for all. Below feature level 11, all members are reviewed.
+    fn review_group(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        (spool, group): (SpoolId, &Group),
+        actors: &[Option<Actor>],
+    ) {
+        let space = group.space;
+        let members = match actors.contains(&None) || self.level < FeatureLevel::RELEASE_0_7 {
+            true => Vec::from_iter(&group.members),
+            false => Vec::from_iter(
+                actors
+                    .iter()
+                    .flatten()
+                    .flat_map(|&actor| group.members_of(Principal { space, actor })),
+            ),
+        };
+        for (key, member) in members {
+            if member.connection.is_some() && !self.is_active(group, key) {
                 self.groups.disconnect_member(spool, key);
                 step.effects.push(Effect::GroupChanged(spool));
             }
         }
         if group.members.keys().all(|key| self.is_deleted(key)) {
             self.stop_keeping(step, spool);
-        } else if !has_active
+        } else if !group.members.keys().any(|key| self.is_active(group, key))
             && (group.kind == LoginKind::Backend || self.staying_members(group).next().is_none())
         {
             // The edit may end the sessions: a clean one with its connection, and any by a reconnect with Clean Start.
