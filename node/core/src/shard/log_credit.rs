@@ -197,10 +197,10 @@ mod tests {
         (rig, clients)
     }
 
-    /// How many of two retained messages the shard reads.
+    /// How many of two retained messages the shard reads. Above QoS 0, equal ones would be resends.
     fn offer(rig: &mut Rig, client: ConnId, bytes: usize) -> usize {
-        let packets = [1, 2].map(|id| publish("t", &vec![0; bytes], id, true));
-        rig.feed(client, &packets.concat()) / packets[0].len()
+        let packet = publish("t", &vec![0; bytes], 0, true);
+        rig.feed(client, &packet.repeat(2)) / packet.len()
     }
 
     fn slots(clients: &[ConnId]) -> Vec<u32> {

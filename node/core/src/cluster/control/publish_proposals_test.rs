@@ -155,6 +155,14 @@ impl Scenario {
         self.next
     }
 
+    /// Leaves the proposer no reason to gather the messages.
+    fn publish_singly(&mut self, count: usize) {
+        for _ in 0..count {
+            self.publish("x/1");
+            self.world.advance(5);
+        }
+    }
+
     /// The messages that were answered since the last look, and whether they were taken.
     fn answered(&mut self) -> Vec<(u64, bool)> {
         let events = std::mem::take(&mut self.world.nodes[0].events);
@@ -270,16 +278,16 @@ impl Returned {
             messages: 640,
             ..TERMS
         });
-        (0..200).for_each(|_| _ = scenario.publish("x/1"));
+        scenario.publish_singly(200);
         let epoch = scenario.claim(scenario.subscriber.clone());
         Self(scenario, epoch, 0)
     }
 
-    /// Half a second. Returns how many answers came at once.
+    /// About half a second. Returns how many answers came at once.
     fn round(&mut self, published: usize, consumed: u64) -> usize {
         let Self(scenario, epoch, position) = self;
         scenario.answered();
-        (0..published).for_each(|_| _ = scenario.publish("x/1"));
+        scenario.publish_singly(published);
         let answered = scenario.answered().len();
         *position += consumed;
         scenario.update(*epoch, SessionUpdate::Consume(*position));
