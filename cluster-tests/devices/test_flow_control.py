@@ -131,7 +131,8 @@ def test_a_held_publisher_acknowledges_its_commands_and_loses_nothing_beyond_the
     with full_integration(site) as (integration, webhook), ThreadPoolExecutor(1) as pool:
         device = site.connect_device5(receive_maximum=1)
         assert device.subscribe(site.commands) == [1]
-        first, *later = (packets.publish(site.events, payload, 1, number, properties={}) for number, payload in enumerate(sent, 1))
+        first, *later = (packets.publish(site.events, payload, 1, number, properties={})
+                         for number, payload in enumerate(sent, 1))
         device.send(first)
         publish(site.connect_back_end(), site.commands, numbered(3))
         assert payloads(receive(device, 3)) == numbered(3)
@@ -166,7 +167,8 @@ def test_logged_and_other_messages_in_turn_keep_their_order_without_a_commit_eac
     assert member.subscribe("$share/workers/pump/#") == [1]
     device = site.connect_device(clean=False)
     kinds = itertools.cycle([{"topic": site.state, "qos": 1} | logged, {"topic": site.events, "qos": plain}])
-    in_turn = [packets.publish(payload=payload, packet_id=number, **next(kinds)) for number, payload in enumerate([*sent, END], 1)]
+    in_turn = [packets.publish(payload=payload, packet_id=number, **next(kinds))
+               for number, payload in enumerate([*sent, END], 1)]
     # A connection that waits for each commit answers the PINGREQ last.
     early = before_pingresp(device, *in_turn)
     assert set(early) <= {PUBACK, PUBREC} and len(early) < len(sent) / 4
@@ -175,7 +177,8 @@ def test_logged_and_other_messages_in_turn_keep_their_order_without_a_commit_eac
 
 async def catch_up(back_end, devices, backlog, capacity, rate):
     """Returns the seconds until the back end has a fresh message, the slowest PUBACK, and the number of repeats."""
-    loop, start, unanswered, waits, seen = asyncio.get_running_loop(), time.monotonic(), {device: {} for device in devices}, [0], []
+    loop, start = asyncio.get_running_loop(), time.monotonic()
+    unanswered, waits, seen = {device: {} for device in devices}, [0], []
 
     def read_pubacks(device):
         while found := device.read(0):

@@ -186,8 +186,9 @@ def test_a_publisher_held_by_its_own_full_queue_is_told_that_the_server_is_busy(
     client.subscribe("a")
     for packet_id in [client.publish("a", b"m", wait=False) for _ in range(1_000)]:
         client.expect_success(packets.PUBACK, packet_id)
-    # Enough that the server stops reading.
-    client.send(*(packets.publish("a", b"m", 1, packet_id, properties={}) for packet_id in range(1, 1_100)))
+    # Enough that the server pauses it, and then that its buffer fills.
+    payloads = [b"m"] * 1_100 + [bytes(100_000)] * 11
+    client.send(*(packets.publish("a", payload, 1, packet_id, properties={}) for packet_id, payload in enumerate(payloads, 1)))
     client.expect_disconnect(Code.SERVER_BUSY)
 
 
