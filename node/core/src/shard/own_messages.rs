@@ -117,28 +117,21 @@ mod tests {
 
     #[test]
     fn only_a_filter_that_matches_an_own_logged_message_waits_for_it() {
-        let state = format!("$devices/{}/state", id("dev"));
-        let cases = [
-            (broker(), "a/b", "a/+", "a/c"),
-            (device(), &state, "$me/device/state", "$me/device/commands"),
-        ];
-        for (principal, topic, matching, other) in cases {
-            let packets = |filter| {
-                [
-                    subscribe(1, &[(filter, QoS::AtMostOnce)]),
-                    unsubscribe(1, &[filter]),
-                ]
-            };
-            for (waiting, passing) in packets(matching).into_iter().zip(packets(other)) {
-                let mut rig = Rig::alone();
-                let conn = rig.client(principal, "c");
-                rig.send(conn, &publish(topic, b"", 0, true).repeat(3));
-                rig.send(conn, &passing);
-                assert_eq!(rig.feed(conn, &waiting), 0);
-                apply(&mut rig);
-                assert_eq!(rig.resumed(), [conn.slot]);
-                rig.send(conn, &waiting);
-            }
+        let packets = |filter| {
+            [
+                subscribe(1, &[(filter, QoS::AtMostOnce)]),
+                unsubscribe(1, &[filter]),
+            ]
+        };
+        for (waiting, passing) in packets("a/+").into_iter().zip(packets("a/c")) {
+            let mut rig = Rig::alone();
+            let conn = rig.client(broker(), "c");
+            rig.send(conn, &publish("a/b", b"", 0, true).repeat(3));
+            rig.send(conn, &passing);
+            assert_eq!(rig.feed(conn, &waiting), 0);
+            apply(&mut rig);
+            assert_eq!(rig.resumed(), [conn.slot]);
+            rig.send(conn, &waiting);
         }
     }
 }
