@@ -16,13 +16,14 @@ use crate::{
 
 const NOW: Moment = Moment(10_000);
 
-/// With data groups, each routing table lists all held spools anew, so those states are left out.
+/// States with data groups are left out: there, each routing table lists all held spools, and the leader looks at all spools for a switch.
 #[test]
 fn the_work_of_control_does_not_grow_with_the_state() {
     let is_of_metadata_log = |run: &Run| run.before.nodes().next().is_some();
     let samples = SAMPLES
         .iter()
-        .filter(|sample| !sample.has_data_groups && is_of_metadata_log(&sample.runs[0]));
+        .filter(|sample| !sample.has_data_groups && is_of_metadata_log(&sample.runs[0]))
+        .filter(|sample| sample.runs[0].after.data_groups().is_unused());
     let mut controls = SAMPLES[0].runs.each_ref().map(start);
     let mut faults = Vec::new();
     for sample in samples {

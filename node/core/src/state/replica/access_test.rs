@@ -10,7 +10,7 @@ use crate::{
         catalog::{
             AccessEdit, CaTrust, Conflict, Credential, Edit, IdentitySettings, IdentityUpdate,
             IssuerOptions, IssuerSettings, LoginRoute, Password, Resource, RevokedAccess, RouteKey,
-            SerialHash, Trust, UserLimits, UserRole,
+            RuleAction, SerialHash, Trust, UserLimits, UserRole,
         },
         persistent_sessions::SessionLimits,
     },
@@ -174,7 +174,13 @@ fn the_roles_of_an_issuer_take_effect_at_once_and_are_stored_in_steps() {
 
     let mut cluster = Cluster::new();
     for role in ["a", "b", "c", "own"] {
-        cluster.edit(set_role(role)).unwrap();
+        cluster
+            .edit(cost_state::set_role(
+                space(),
+                role,
+                &[(RuleAction::Read, role)],
+            ))
+            .unwrap();
     }
     cluster.edit(set_issuer(space(), "issuer", "a")).unwrap();
     let names = Vec::from_iter((0..SWEEP_BATCH + 4).map(|number| format!("u{number:03}")));
@@ -202,6 +208,12 @@ fn the_roles_of_an_issuer_take_effect_at_once_and_are_stored_in_steps() {
     assert_eq!(revoked, Ok(vec![RevokedAccess::Recheck(space(), None)]));
     assert_eq!(roles(&cluster, &names[0]), ["b", "b"]);
     assert_eq!(roles(&cluster, follower), ["a", "b"]);
+    let rules = cluster
+        .log
+        .replica
+        .permissions(&cost_state::user_key(space(), follower, "c"))
+        .unwrap();
+    assert!(rules.allows(RuleAction::Read, "b") && !rules.allows(RuleAction::Read, "a"));
     cluster
         .import(vec![
             user(edited, edited, &["a"]),
