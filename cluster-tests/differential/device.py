@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+from collections import deque
 from dataclasses import dataclass, field
 
 from support import packets
@@ -11,7 +12,7 @@ from support.properties import Reader
 from . import differences
 from .connection import Address, Connection
 from .ledger import Arrivals, Failure, Ledger
-from .script import BUFFER_BYTES, JOBS, Client
+from .script import BUFFER_BYTES, JOBS, UNRELEASED, Client
 
 # The QoS of a message or None for a response, and the text that is compared.
 Observation = tuple[int | None, str]
@@ -27,6 +28,7 @@ class Outgoing:
     expiry: int = 0
     is_written: bool = True
     is_released: bool = False
+    precedes_subscribe: bool = False
 
 
 @dataclass
@@ -56,7 +58,7 @@ class Device:
         # Connections that it has left, and that the broker has yet to close.
         self.abandoned: list[Connection] = []
         self.will: str | None = None
-        self.has_session = self.is_stalled = False
+        self.has_session = self.is_stalled = self.limits_unreleased = False
         # What it has got since its last barrier.
         self.recent: list[Observation] = []
         self.clear_session()
@@ -86,6 +88,13 @@ class Device:
         self.requests = self.skipped = self.delayed = self.packets_read = 0
         self.batch: list[Incoming] = []
         self.unconfirmed: list[Incoming] = []
+        self.unreleased: set[int] = set()
+        # The packet IDs that it has resent on its timer, and for each unanswered PINGREQ the one that it follows, or 0.
+        self.resent: set[int] = set()
+        # `resends` covers these packet IDs. Mosquitto closes a connection at the third copy of a QoS 2 message.
+        self.inherited = set(self.outgoing)
+        self.pings: deque[int] = deque()
+        self.is_resend_due = False
         return connection
 
     def abandon(self) -> Connection:
@@ -107,6 +116,33 @@ class Device:
     def send(self, data: bytes) -> None:
         assert self.connection
         self.connection.send(data)
+        if self.client.resend_ms and self.client.version == 3 and not self.is_resend_due and self.next_resend():
+            self.is_resend_due = True
+            asyncio.get_running_loop().call_later(self.client.resend_ms / 1000, self.resend, self.connection)
+
+    def next_resend(self) -> int:
+        """The packet ID of the oldest message that its timer may resend, or 0."""
+        for packet_id, one in self.outgoing.items():
+            if packet_id in self.resent or packet_id in self.inherited or one.is_released:
+                continue
+            if one.qos == 2 or differences.may_resend_at_qos_1(one.retain, f"/{JOBS}/" in one.topic, one.precedes_subscribe):
+                return packet_id
+        return 0
+
+    def resend(self, connection: Connection) -> None:
+        """A PINGREQ follows. If its response precedes the PUBACK, the broker has read the resend of an unanswered message."""
+        if self.connection is not connection or self.is_leaving:
+            return
+        self.is_resend_due = False
+        if packet_id := self.next_resend():
+            message = self.outgoing[packet_id]
+            if message.qos == 1:
+                sent = self.ledger.sent[message.name]
+                sent.is_resent = sent.may_repeat = True
+            self.resent.add(packet_id)
+            self.pings.append(packet_id)
+            self.requests += 1
+            self.send(self.encode(message, packet_id) + packets.PING)
 
     def encode(self, message: Outgoing, packet_id: int = 0) -> bytes:
         """The PUBLISH of a new message, or with a packet ID its resend."""
@@ -146,6 +182,7 @@ class Device:
     def ping(self) -> list[Incoming]:
         """Returns the messages whose acknowledgements the PINGRESP will confirm."""
         self.requests += 1
+        self.pings.append(0)
         self.send(packets.PING)
         acknowledged, self.unconfirmed = self.unconfirmed, []
         return acknowledged
@@ -176,6 +213,8 @@ class Device:
             self.recent.append((None, f"CONNACK with code {body[1]} and Session Present {body[0]}"))
         elif first == PINGRESP:
             self.requests -= 1
+            if (unanswered := self.outgoing.get(self.pings.popleft())) and unanswered.qos == 1:
+                self.ledger.forbid_repeat(unanswered.name)
         elif first in (SUBACK, UNSUBACK):
             self.requests -= 1
             reader = Reader(body[2:])
@@ -184,11 +223,14 @@ class Device:
             self.recent.append((None, f"{'SUBACK' if first == SUBACK else 'UNSUBACK'} with codes {reader.rest.hex()}"))
         elif first == PUBREL:
             self.incoming.pop(packets.read_number(body), None)
+            self.unreleased.discard(packets.read_number(body))
             connection.output += packets.answer(PUBCOMP, packets.read_number(body))
         elif first in (PUBACK, PUBREC, PUBCOMP):
             packet_id = packets.read_number(body)
             # A resent PUBREL may find its packet ID released.
             assert first == PUBCOMP or body[2:3] < b"\x80", "the message is refused"
+            if packet_id in self.resent and packet_id not in self.outgoing:
+                return
             if first == PUBREC:
                 self.outgoing[packet_id].is_released = True
                 connection.output += packets.answer(PUBREL, packet_id)
@@ -206,6 +248,10 @@ class Device:
             self.add_to_group(self.group, incoming, text)
         elif not self.is_resend(incoming):
             self.add(incoming, f"{text}{', retained' if message.retain else ''}{', expiring' if has_expiry else ''}")
+        if message.qos == 2 and message.packet_id:
+            self.unreleased.add(message.packet_id)
+            if self.limits_unreleased and len(self.unreleased) > UNRELEASED:
+                self.ledger.fail("too many unreleased messages", f"{self.name} has {len(self.unreleased)}")
         if not message.qos:
             self.has_retained_qos0 |= message.retain and bool(self.batch)
         elif len(message.payload) > BUFFER_BYTES and self.skipped < self.client.skips:
@@ -235,8 +281,8 @@ class Device:
         if not incoming.name:
             return
         message = incoming.message
-        if not message.retain:
-            self.arrivals.add(incoming.name, message)
+        if not message.retain and not self.arrivals.add(incoming.name, message):
+            return
         if not differences.is_optional(message, self.ledger.sent[incoming.name], self.name, self.connected_at):
             self.recent.append((message.qos, text))
 
@@ -249,6 +295,12 @@ class Device:
             self.ledger.fail(f"repeat: a group gets a QoS {qos} message twice", f"{self.name} got {incoming.name}")
 
     def acknowledge_batches(self, connection: Connection) -> None:
+        if self.client.acknowledge_ms:
+            if self.batch and not self.delayed and not self.is_withholding:
+                loop, period = asyncio.get_running_loop(), self.client.acknowledge_ms / 1000
+                self.delayed += 1
+                loop.call_later(period - loop.time() % period, self.acknowledge_all, connection)
+            return
         while len(self.batch) >= self.client.batch and not self.is_withholding:
             batch, self.batch = self.batch[:self.client.batch], self.batch[self.client.batch:]
             self.has_retained_qos0 = False
@@ -257,6 +309,11 @@ class Device:
                 asyncio.get_running_loop().call_later(self.client.delay_ms / 1000, self.acknowledge_late, connection, batch)
             else:
                 self.acknowledge(connection, batch)
+
+    def acknowledge_all(self, connection: Connection) -> None:
+        if self.connection is connection and not self.is_leaving:
+            batch, self.batch, self.has_retained_qos0 = self.batch, [], False
+            self.acknowledge_late(connection, batch)
 
     def acknowledge_late(self, connection: Connection, batch: list[Incoming]) -> None:
         if self.connection is connection and not self.is_leaving:

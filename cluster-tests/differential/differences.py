@@ -7,6 +7,7 @@ The scripts also leave out what MQTT lets each broker decide, since there would 
 - QoS 0 and 2 in a shared subscription: Mosquitto may pick an offline member, which loses QoS 0; Mainstay grants at most QoS 1.
 - Retained messages that match a shared subscription: Mosquitto 2.0.11 sends them at SUBSCRIBE, against MQTT 5, 4.8.2.
 - A change of No Local: Mosquitto 2.0.11 keeps the option of the subscription that it replaces, against MQTT 5, 3.8.4.
+- A SUBSCRIBE with an UNSUBSCRIBE or SUBSCRIBE of its filter right behind it: a broker may drop what is unsent (MQTT 5, 3.10.4).
 - A reset: TCP then discards data that the broker has not read. A client vanishes by a FIN or by silence.
 """
 
@@ -28,6 +29,12 @@ class Sent:
     is_will: bool = False
     # For a message that expires during the run: the clients that were connected when it was published.
     expires_for: frozenset[str] = frozenset()
+    # At QoS 1, on its connection.
+    is_resent: bool = False
+    # The broker may have read the resend after its PUBACK, which makes the resend a further message.
+    may_repeat: bool = False
+    # A client that has got such a further copy.
+    repeated_for: str = ""
 
 
 def is_optional(message: Message, sent: Sent, receiver: str, connected_at: int) -> bool:
@@ -37,6 +44,14 @@ def is_optional(message: Message, sent: Sent, receiver: str, connected_at: int) 
     # Whether a message is sent within its one second depends on the machine's speed.
     races_with_expiry = receiver in sent.expires_for and not message.retain
     return is_from_earlier_connection or races_with_expiry
+
+
+def may_resend_at_qos_1(is_retained: bool, is_job: bool, precedes_subscribe: bool) -> bool:
+    """Whether a client resends a QoS 1 message on its connection. A further copy must change nothing that is compared.
+
+    It could replace a later retained message, go to another member of the group, or be the first copy for a later subscription.
+    """
+    return not (is_retained or is_job or precedes_subscribe)
 
 
 def outlasts_connection(qos: int, is_resumed: bool) -> bool:
@@ -94,3 +109,16 @@ def releases_before_leaving(is_mosquitto: bool, leave: Leave, has_will: bool, re
 def completes_resends_first(is_mosquitto: bool) -> bool:
     """Whether a client completes its resends before it subscribes or publishes, which would otherwise pass them at QoS 2."""
     return is_mosquitto
+
+
+def awaits_each_response(is_mosquitto: bool) -> bool:
+    """Whether a client takes the steps of a Pipeline one by one. Mainstay must give that result without the waits.
+
+    Mosquitto forwards a QoS 2 message at PUBREL, so later packets would pass it.
+    """
+    return is_mosquitto
+
+
+def limits_unreleased(is_mosquitto: bool, client: Client) -> bool:
+    """Whether a client fails at more than `UNRELEASED` messages. Mosquitto's one window also has to cover the client's bursts."""
+    return not is_mosquitto and client.version == 3

@@ -6,8 +6,8 @@ from dataclasses import replace
 from support.packets import NO_RETAINED, RETAINED_IF_NEW
 
 from .script import (
-    BUFFER_BYTES, JOBS, QUEUE_WINDOW, WINDOW, Burst, Client, Connect, DeleteRetained, Expire, Filter, Leave, Publish,
-    PublishAndClose, Resume, Script, Stall, Step, Subscribe, Unsubscribe,
+    BUFFER_BYTES, JOBS, QUEUE_WINDOW, WINDOW, Burst, Client, Connect, DeleteRetained, Expire, Filter, Leave, Pipeline,
+    Publish, PublishAndClose, Resume, Script, Stall, Step, Subscribe, Unsubscribe,
 )
 
 
@@ -43,6 +43,7 @@ class Generator(random.Random):
             client, receive_maximum=receive_maximum, no_local=client.version == 5 and self.chance(0.2), skips=skips,
             batch=self.randint(1, window - skips) if self.chance(0.35) else 1,
             delay_ms=self.choice([0, 0, 0, 0, 2, 50]), read_bytes=self.choice([0, 0, 0, 0, 0, 150]),
+            acknowledge_ms=self.choice([0, 0, 0, 0, 0, 20]), resend_ms=self.choice([0, 0, 1, 5]) if client.version == 3 else 0,
         )
 
     def steps(self, client: int) -> list[Step]:
@@ -63,12 +64,24 @@ class Generator(random.Random):
             (7, [Stall(client, self.choice([0, self.randint(1, 400)])), publish, self.leave(client), self.connect(client)]),
             (4, [self.leave(client), publish, Connect(client, self.randrange(3), stall_bytes=self.randint(1, 400)),
                  self.leave(client), self.connect(client)]),
-            (10, [Subscribe(client, self.filter(client))]),
+            (7, [Subscribe(client, self.filter(client))]),
+            (10, [self.pipeline(client)]),
             (3, [Unsubscribe(client, self.filter(client).tree)]),
             (2, [DeleteRetained(client, self.choice("ab"), self.randrange(3))]),
             (4, [PublishAndClose(client, self.burst(client), self.randrange(3))]),
         ]
         return self.choices([steps for _, steps in choices], [weight for weight, _ in choices])[0]
+
+    def pipeline(self, client: int) -> Pipeline:
+        tree = self.choice("aaab")
+        publish = Publish(client, replace(self.burst(client), tree=tree, retain=self.chance(0.7)))
+        subscribe, unsubscribe = Subscribe(client, replace(self.filter(client), tree=tree)), Unsubscribe(client, tree)
+        delete = DeleteRetained(client, tree, self.randrange(3))
+        choices: list[tuple[Step, ...]] = [
+            (publish, subscribe), (publish, delete, subscribe), (delete, subscribe), (publish, subscribe, publish),
+            (publish, unsubscribe), (unsubscribe, publish), (unsubscribe, publish, subscribe),
+        ]
+        return Pipeline(client, self.choice(choices))
 
     def connect(self, client: int) -> Connect:
         will = replace(self.burst(client), count=1, spread=1) if self.chance(0.4) else None

@@ -8,6 +8,8 @@ from support.packets import Message
 
 from .differences import Sent
 
+RESEND_STORED = "repeat: the resend of an unanswered QoS 1 message"
+
 
 class Failure(Exception):
     """Failures of one `kind` are reported together, and shrinking keeps the kind."""
@@ -31,6 +33,13 @@ class Ledger:
         name = f"{publisher}-{'will' if is_will else 'm'}{len(self.sent)}"
         self.sent[name] = Sent(publisher, qos, next(self.clock), is_will)
         return name
+
+    def forbid_repeat(self, name: str) -> None:
+        """The broker has read the resend of this message before it acknowledged the first copy."""
+        sent = self.sent[name]
+        sent.may_repeat = False
+        if sent.repeated_for:
+            self.fail(RESEND_STORED, f"{sent.repeated_for} got {name} twice")
 
     def fail(self, kind: str, detail: str) -> None:
         self.failure = self.failure or Failure(kind, detail)
@@ -63,12 +72,19 @@ class Arrivals:
     def __init__(self, ledger: Ledger, receiver: str) -> None:
         self.ledger, self.receiver = ledger, receiver
         self.seen: dict[tuple[str, int], dict[str, str]] = {}
+        self.repeated: set[str] = set()
 
-    def add(self, name: str, message: Message) -> None:
+    def add(self, name: str, message: Message) -> bool:
+        """Returns whether it is the first copy."""
         sent = self.ledger.sent[name]
         topics = self.seen.setdefault((sent.publisher, message.qos), {})
         if name in topics:
-            self.ledger.fail("repeat", f"{self.receiver} got {name} twice at QoS {message.qos}")
+            if not sent.may_repeat or name in self.repeated:
+                kind = RESEND_STORED if sent.is_resent else "repeat"
+                self.ledger.fail(kind, f"{self.receiver} got {name} once too often at QoS {message.qos}")
+            self.repeated.add(name)
+            sent.repeated_for = self.receiver
+            return False
         for earlier, topic in topics.items():
             other = self.ledger.sent[earlier]
             if other.order <= sent.order:
@@ -81,3 +97,4 @@ class Arrivals:
             elif is_same_flow:
                 self.ledger.fail("order: messages of one topic and QoS", detail)
         topics[name] = message.topic
+        return True

@@ -17,8 +17,8 @@ from . import differences
 from .device import Device, Group, Observation, Outgoing
 from .ledger import Failure, Ledger
 from .script import (
-    JOBS, Burst, Client, Connect, DeleteRetained, Expire, Filter, Leave, Publish, PublishAndClose, Resume, Script, Stall, Step,
-    Subscribe, Unsubscribe, show,
+    JOBS, Burst, Client, Connect, DeleteRetained, Expire, Filter, Leave, Pipeline, Publish, PublishAndClose, Resume, Script,
+    Stall, Step, Subscribe, Unsubscribe, show,
 )
 from .targets import Target
 
@@ -51,6 +51,8 @@ class Player:
         self.clients = [Device(f"c{number}", client, self.ledger, self.group) for number, client in enumerate(script.clients)]
         self.observer = Device("observer", Client(5), self.ledger, None)
         self.devices = [*self.clients, self.observer]
+        for device in self.clients:
+            device.limits_unreleased = differences.limits_unreleased(target.is_mosquitto, device.client)
         self.record: Record = []
         self.stage, self.steps_begun = "the start", 0
 
@@ -86,6 +88,12 @@ class Player:
                 await self.attend(device)
             case Expire():
                 await self.expire(step.burst)
+            case Pipeline() if differences.awaits_each_response(self.target.is_mosquitto):
+                await self.attend(device)
+                for one in step.steps:
+                    device.send(self.encode(device, one))
+                    await device.responses()
+                await self.request(device, b"")
             case _:
                 await self.attend(device)
                 await self.request(device, self.encode(device, step))
@@ -239,11 +247,15 @@ class Player:
                 device.requests += 1
                 device.is_in_group &= step.tree != JOBS
                 return packets.unsubscribe(next(device.ids), self.filter(step.tree), properties=device.properties)
+            case Pipeline():
+                return b"".join(self.encode(device, one) for one in step.steps)
         raise ValueError(step)
 
     def subscribe(self, device: Device, wanted: Filter) -> bytes:
         device.requests += 1
         device.is_in_group |= wanted.tree == JOBS
+        for message in device.outgoing.values():
+            message.precedes_subscribe = True
         options = wanted.options | (NO_LOCAL if device.client.no_local and wanted.tree != JOBS else 0)
         entry = self.filter(wanted.tree), wanted.qos | (options if device.client.version == 5 else 0)
         return packets.subscribe(next(device.ids), entry, properties=device.properties)

@@ -11,6 +11,8 @@ from typing import Any, Literal
 WINDOW = 16
 # Whatever that setting, a persistent session's queue treats this many messages as possibly in flight.
 QUEUE_WINDOW = 128
+# By default, a client of MQTT 3.1.1 gets at most so many QoS 2 messages before their PUBREL.
+UNRELEASED = 20
 # A client that skips messages skips those with a payload above this, like Arduino's PubSubClient.
 BUFFER_BYTES = 256
 # The first level of the topics that the members get through their shared subscription, and only through it.
@@ -30,6 +32,10 @@ class Client:
     # It acknowledges this many messages at a time, and never fewer.
     batch: int = 1
     delay_ms: int = 0
+    # With this period it acknowledges all that it has, in place of `batch` and `delay_ms`.
+    acknowledge_ms: int = 0
+    # With this period it resends its oldest unacknowledged PUBLISH on the same connection, each once. MQTT 5 forbids that.
+    resend_ms: int = 0
     # A slow reader has a small socket buffer, and reads this much each millisecond.
     read_bytes: int = 0
     # Whether it may subscribe to JOBS.
@@ -128,6 +134,13 @@ class Subscribe(Step):
 @dataclass(frozen=True)
 class Unsubscribe(Step):
     tree: str = "a"
+
+
+@dataclass(frozen=True)
+class Pipeline(Step):
+    """The packets of some Publish, DeleteRetained, Subscribe and Unsubscribe steps of this client, in one write."""
+
+    steps: tuple[Step, ...]
 
 
 @dataclass(frozen=True)

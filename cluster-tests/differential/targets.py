@@ -20,9 +20,10 @@ from support.processes import ProcessGroup
 from .connection import Address, Connection
 from .script import WINDOW
 
-NODES = {"one": 1, "three": 3}
+# The target "defaults" keeps the default send windows.
+NODES = {"one": 1, "three": 3, "defaults": 1}
 # Load must not cause a failover, in the long form either.
-SETTINGS = {"MAINSTAY_LIMITS_SEND_WINDOW": str(WINDOW), "MAINSTAY_TIMING_SCALE": "5"}
+SETTINGS = {"MAINSTAY_TIMING_SCALE": "5"}
 # Its window also limits what a client may send, so it has to cover any burst.
 MOSQUITTO_SETTINGS = """
 max_inflight_messages 10000
@@ -100,7 +101,8 @@ def mosquitto() -> Iterator[Target]:
 
 @contextlib.contextmanager
 def mainstay(name: str, program: str | None) -> Iterator[Target]:
-    with Cluster(NODES[name], program=program, environment={**os.environ, **SETTINGS}) as cluster:
+    window = {} if name == "defaults" else {"MAINSTAY_LIMITS_SEND_WINDOW": str(WINDOW)}
+    with Cluster(NODES[name], program=program, environment={**os.environ, **SETTINGS, **window}) as cluster:
         broker = cluster.dev["broker"]
         # A member keeps a skipped message or an incomplete batch for as long as its script runs.
         code, _, error = cluster.run("broker", "add-labels", broker["id"], "--labels", "mainstay-group-ack-timeout=1h")
