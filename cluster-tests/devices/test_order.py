@@ -142,6 +142,8 @@ def test_monitoring_ends_with_online_after_a_reconnect(site, client_id, late):
         until(lambda: f"each node's last report is online: {[states[-2:] for states in reports]}", all_end_with_online, WAIT)
 
 
+# The pause must outlast the 2 s for which a release waits, and end before the links break after 3 s.
+@pytest.mark.long
 @pytest.mark.waits
 @pytest.mark.on("paused", kinds=["registry"])
 def test_monitoring_ends_with_online_if_a_report_of_the_old_node_arrives_last(site):
@@ -163,7 +165,8 @@ def test_monitoring_ends_with_online_if_a_report_of_the_old_node_arrives_last(si
         return [tuple(seen[-len(states):]) for seen in last[monitor].values()] == [states] * len(logins)
 
     old = [connect(login, "first", node) for login, node in zip(logins, nodes, strict=True)]
-    for login, node in zip(logins, nodes, strict=True):
+    # On the other node, so that no password hash lengthens the pause.
+    for login, node in zip(logins, reversed(nodes), strict=True):
         connect(login, "second", node).disconnect()
     for monitor in last:
         assert monitor.subscribe("$monitoring/+/json", qos=0) == [0]
