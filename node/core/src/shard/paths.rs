@@ -141,7 +141,10 @@ impl Shard {
         let has_spools = receivers.groups != GroupMatch::None;
         let followers = match self.logged_tail(slot) {
             _ if is_queued && self.can_be_blocked(slot) => Some(0),
-            Some(tail) if has_spools => Some(tail.followers + 1),
+            // A message at QoS 0 is never resent, so it follows only to keep the order of its spools.
+            Some(tail) if has_spools && (tail.is_spooled || qos != QoS::AtMostOnce) => {
+                Some(tail.followers + 1)
+            }
             _ => None,
         };
         let is_for_apply = has_spools && followers.is_some();
@@ -151,7 +154,7 @@ impl Shard {
             return self.await_log_if(now, slot, must_wait).map(|()| None);
         }
         self.await_log(now, slot, is_for_apply)?;
-        Ok(followers.and_then(|followers| self.next_tail(slot, followers)))
+        Ok(followers.and_then(|followers| self.next_tail(slot, followers, is_for_apply)))
     }
 
     /// Orders a message that takes only the log. Returns the connection's new tail, if the message becomes that.
@@ -168,7 +171,8 @@ impl Shard {
         self.await_log(now, slot, is_for_apply)?;
         let can_be_passed =
             is_for_apply && self.groups.tracks_appends() || self.can_be_blocked(slot);
-        Ok(can_be_passed.then(|| self.next_tail(slot, 0)).flatten())
+        let tail = can_be_passed.then(|| self.next_tail(slot, 0, is_for_apply));
+        Ok(tail.flatten())
     }
 
     /// Control has more blocked messages than it may keep. The publisher of this one stores no more until all of its own are answered.
@@ -184,6 +188,7 @@ impl Shard {
             connection.paths.get_or_insert_default().tail = Some(LoggedTail {
                 number: connection.unanswered.next_number().wrapping_sub(1),
                 followers: 0,
+                is_spooled: true,
                 is_blocked: true,
             });
         }
@@ -198,10 +203,11 @@ impl Shard {
         self.connections.get(slot)?.paths.as_ref()?.tail
     }
 
-    fn next_tail(&self, slot: u32, followers: u16) -> Option<LoggedTail> {
+    fn next_tail(&self, slot: u32, followers: u16, is_spooled: bool) -> Option<LoggedTail> {
         Some(LoggedTail {
             number: self.connections.get(slot)?.unanswered.next_number(),
             followers,
+            is_spooled: is_spooled || self.logged_tail(slot).is_some_and(|tail| tail.is_spooled),
             is_blocked: false,
         })
     }

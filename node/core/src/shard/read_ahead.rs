@@ -246,8 +246,13 @@ impl Shard {
         }
         match &packet {
             Packet::Publish(publish) => {
-                let is_resend = self.read_ahead.has_original(slot, bytes, publish)
-                    || !has_alias(publish) && self.absorb_resend(now, slot, publish);
+                // Only the newest message with its identifier can be the original.
+                let is_resend = match publish.packet_id {
+                    Some(id) if self.read_ahead.has_publish(slot, id) => {
+                        self.read_ahead.has_original(slot, bytes, publish)
+                    }
+                    _ => !has_alias(publish) && self.absorb_resend(now, slot, publish),
+                };
                 if !is_resend {
                     return self.read_ahead.push(slot, bytes, Some(publish));
                 }

@@ -35,6 +35,8 @@ pub(in crate::shard) struct LoggedTail {
     pub(in crate::shard) number: u32,
     /// How many messages in a row, up to this one, took the log only to follow an earlier one.
     pub(in crate::shard) followers: u16,
+    /// Apply gives this message, or an earlier one of the tail, to spools.
+    pub(in crate::shard) is_spooled: bool,
     /// Control has no memory left for further blocked messages of the connection.
     pub(in crate::shard) is_blocked: bool,
 }

@@ -107,8 +107,10 @@ impl Shard {
         let updates = Vec::from_iter(asks.iter().filter_map(update));
         // A device's flag is cleared each second.
         let may_have_published = |one: &Connection| one.has(Flag::Published) || is_device(one);
+        let has_tail = |one: &Connection| one.paths.as_ref().is_some_and(|own| own.tail.is_some());
         let follows_appends = asks.iter().any(|ask| ask.reader.is_some())
-            && self.groups.appends.has_unanswered()
+            && (self.groups.appends.has_unanswered()
+                || self.connections.get(slot).is_some_and(has_tail))
             && self.connections.get(slot).is_some_and(may_have_published)
             && self.cluster.has_level_10();
         (!updates.is_empty() || follows_appends).then(|| Command::UpdatePositions {
