@@ -199,7 +199,8 @@ impl Simulation {
         }
     }
 
-    /// A former owner has sent DISCONNECT with a Session Expiry Interval of 0. A successor with MQTT 5 begins a new session.
+    /// A former owner has sent DISCONNECT with a Session Expiry Interval of 0. A connected successor with MQTT 5 begins a new
+    /// session.
     fn end_inherited_session(&mut self, epoch: Epoch) {
         let mut conns = self.conns.iter();
         let Some(former) = conns.rfind(|record| record.tenure.epoch == Some(epoch)) else {
@@ -214,9 +215,10 @@ impl Simulation {
             return;
         };
         let next = &mut self.conns[next];
-        if is_inherited && next.is_mqtt5() && kept.is_present && kept.session == session {
+        let is_waiting = next.is_mqtt5() && next.tenure.released.is_none();
+        if is_inherited && is_waiting && kept.is_present && kept.session == session {
             kept.end_session();
-            kept.is_present = next.tenure.released.is_none();
+            kept.is_present = true;
             (next.tenure.session, next.tenure.is_present) = (kept.session, false);
             self.counts.add("session ended by a former owner");
         }

@@ -45,6 +45,13 @@ impl Shard {
             .is_some_and(|connection| connection.has(Flag::TakenOver))
     }
 
+    /// Whether a connection without a persistent session was taken over. Its SUBSCRIBEs have no effect, and each would extend the
+    /// handover by a round trip.
+    pub(super) fn has_lost_clean_session(&self, slot: u32) -> bool {
+        let connection = self.connections.get(slot);
+        connection.is_some_and(|one| one.has(Flag::TakenOver) && one.persistent.is_none())
+    }
+
     /// Handles that a read found nothing, and no complete packet is left.
     pub fn handle_input_drained(&mut self, now: Moment, slot: u32) {
         if self.is_taken_over(slot) && self.wants_input(slot) {

@@ -156,6 +156,7 @@ impl Shard {
     ) -> PacketOutcome {
         match packet {
             Packet::Publish(publish) => return self.publish(now, slot, publish),
+            Packet::Subscribe(_) if self.has_lost_clean_session(slot) => {}
             Packet::Subscribe(subscribe) => {
                 return match self.order_subscribe(now, slot, subscribe) {
                     Ok(()) => self.subscribe(now, slot, subscribe),

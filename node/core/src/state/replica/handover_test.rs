@@ -149,7 +149,10 @@ fn a_former_owner_changes_its_subscriptions_and_groups() {
     log.one(one, join(epoch, "old", "jobs"));
     log.claim(one, claim_persistent("client", 2));
     let update = SessionUpdate::Subscribe(vec![subscription("new", QoS::AtLeastOnce)]);
-    log.one(one, Command::UpdateSession { epoch, update });
+    let (effects, _) = log.one(one, Command::UpdateSession { epoch, update });
+    let tells_successor =
+        |effect| matches!(effect, &Effect::QueueChanged { conn, .. } if conn.slot == 2);
+    assert!(effects.iter().any(tells_successor));
     log.one(one, join(epoch, "new", "jobs"));
     let asked = shared("old", "jobs");
     log.one(one, Command::LeaveGroup { epoch, asked });
@@ -162,9 +165,8 @@ fn a_former_owner_changes_its_subscriptions_and_groups() {
     assert_eq!(Vec::from_iter(groups), [(shared("new", "jobs"), 0)]);
 }
 
-#[test]
-fn a_late_disconnect_with_expiry_0_ends_the_session_unless_the_successor_was_told_of_it() {
-    let claim5 = |slot| Claim {
+fn claim5(slot: u32) -> Claim {
+    Claim {
         session: SessionRequest::Negotiated(Box::new(SessionTerms {
             clean_start: false,
             expiry: SessionExpiry::Seconds(60),
@@ -173,7 +175,26 @@ fn a_late_disconnect_with_expiry_0_ends_the_session_unless_the_successor_was_tol
             at: Default::default(),
         })),
         ..claim("client", slot, None)
-    };
+    }
+}
+
+#[test]
+fn a_late_disconnect_with_expiry_0_leaves_the_session_of_a_successor_that_has_left() {
+    let (mut log, one) = Log::start_at_newest_level();
+    let (_, former) = log.claim(one, claim5(1));
+    let (_, successor) = log.claim(one, claim5(2));
+    for (epoch, expiry_secs) in [(successor, None), (former, Some(0))] {
+        let at = Default::default();
+        let terms = Some(ReleaseTerms { at, expiry_secs });
+        let release = Command::release(key("client"), epoch, false, 0, terms, None);
+        log.one(one, release);
+    }
+    let sessions = log.replica.persistent_sessions();
+    assert!(sessions.number(&key("client")).is_some());
+}
+
+#[test]
+fn a_late_disconnect_with_expiry_0_ends_the_session_unless_the_successor_was_told_of_it() {
     let cases = [
         (FeatureLevel::RELEASE_0_7, claim5(2), true),
         (

@@ -64,7 +64,8 @@ impl Replica {
     }
 
     /// Ends the session of a former owner whose DISCONNECT had a Session Expiry Interval of 0. Its successor gets the new session
-    /// that it would have begun after that DISCONNECT.
+    /// that it would have begun after that DISCONNECT. Once the successor has left, the session holds its deadline and its delayed
+    /// will, and stays.
     pub(super) fn end_inherited_session(
         &mut self,
         step: &mut CommandContext<'_>,
@@ -72,6 +73,7 @@ impl Replica {
         now: ClusterTime,
     ) {
         let former = self.former_owners.get(key);
+        let former = former.filter(|_| self.owners.get(key).is_some());
         let Some(number) = former.and_then(|former| self.inherited_session(former)) else {
             return;
         };

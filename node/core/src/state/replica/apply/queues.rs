@@ -65,6 +65,9 @@ impl Replica {
         {
             self.persistent_sessions.answer(number);
             self.add_queue_effect(number, step.effects);
+        } else if matches!(update, SessionUpdate::Subscribe(_)) {
+            // The successor sends the retained messages of a former owner's subscription.
+            self.add_queue_effect(number, step.effects);
         }
         match update {
             SessionUpdate::Subscribe(subscriptions) => {
