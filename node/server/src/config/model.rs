@@ -19,8 +19,8 @@ const MAX_PAYLOAD: usize = 16 * 1024 * 1024;
 const DEFAULT_PAYLOAD: usize = 256 * 1024;
 /// Brokers serve ready-made software, some of which publishes more.
 const DEFAULT_BROKER_PAYLOAD: usize = 1024 * 1024;
-/// A quarter of the packet identifiers.
 const DEFAULT_SEND_WINDOW: u16 = 1_024;
+/// A quarter of the packet identifiers.
 const MAX_SEND_WINDOW: u16 = 16_384;
 /// One `Expire` command ends 16 sessions with all their subscriptions, in one step of apply.
 const MAX_SUBSCRIPTIONS: usize = 10_000;
