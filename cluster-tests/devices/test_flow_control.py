@@ -159,6 +159,42 @@ def test_the_reconnects_of_a_publisher_that_a_queue_holds_add_no_copies_to_a_str
     assert back_end.until(END) == [] and stored() == [b"held 1", b"held 2"]
 
 
+@pytest.mark.on("small_queues", kinds=["broker"], labels=HOLD)
+def test_qos_0_messages_for_a_stream_pass_a_message_that_a_queue_holds(site):
+    leave_backlog(site, 1_000)
+    stored, device, sent = create_stream(site, "pump/not-queued"), site.connect_device(), numbered(50)
+    device.publish(site.events, b"held", wait=False)
+    device.send(*(packets.publish("pump/not-queued", payload, 0) for payload in [*sent, END]))
+    assert stored() == sent
+
+
+@pytest.mark.waits
+@pytest.mark.on("small_queues", kinds=["broker"], labels=HOLD)
+def test_a_held_publisher_that_reuses_a_packet_id_keeps_its_newest_message(site):
+    leave_backlog(site, 1_000)
+    device = site.connect_device()
+    on, off, end = (packets.publish(site.events, payload, 1, 1) for payload in (b"on", b"off", END))
+    # The node buffers what follows 1,024 unacknowledged messages.
+    others = [packets.publish("pump/not-queued", b"", 1, packet_id) for packet_id in range(2, 1_100)]
+    assert before_pingresp(device, on, *others, off, on, end) == []
+    back_end = site.connect_back_end("back-end", **PERSISTENT)
+    receive(back_end, 1_000)
+    assert payloads(back_end.until(END)) == [b"on", b"off", b"on"]
+
+
+@pytest.mark.on("one", kinds=["broker"], labels=HOLD)
+def test_a_new_reader_of_a_stream_does_not_get_its_own_earlier_message_that_a_queue_takes(site):
+    leave_backlog(site, 0)
+    create_stream(site, site.events)
+    for _ in range(10):
+        client = site.connect_back_end()
+        client.send(packets.publish(site.events, b"earlier", 1, 1), packets.subscribe(2, ("$stream/history", 1)))
+        assert {client.next()[0] for _ in range(2)} == {PUBACK, packets.SUBACK}
+        client.publish(site.events, END)
+        assert client.until(END) == []
+        client.disconnect()
+
+
 @pytest.mark.on("one", "data_groups", kinds=["broker"], labels=HOLD)
 @pytest.mark.parametrize(("logged", "plain"), [({"retain": True}, 1), ({"retain": True}, 0), ({"qos": 2}, 1)],
                          ids=["retained", "beside-qos-0", "qos-2"])
