@@ -298,6 +298,8 @@ pub enum ShardEvent {
     DeviceChanged(Principal),
     /// A `Publish` is blocked, and control has no memory for further ones of its connection. `PublishResult` still follows.
     PublishBlocked { id: RequestId },
+    /// A message is applied, but a long queue delays its `PublishResult`.
+    PublishApplied { id: RequestId },
     /// The outcome of an `Append`. Only control refuses one, so a refusal comes before the answers to later requests.
     AppendResult { id: RequestId, outcome: Outcome },
     /// The outcome for these records of a tracked `Append`, which one data group stores.

@@ -350,6 +350,7 @@ impl Shard {
                 self.handle_publish_result(now, id, outcome)
             }
             ShardEvent::PublishBlocked { id } => self.handle_publish_blocked(id),
+            ShardEvent::PublishApplied { id } => self.handle_publish_applied(now, id),
             ShardEvent::SessionLost { conn, epoch, why } => {
                 self.handle_session_lost(now, conn, epoch, why)
             }

@@ -12,12 +12,17 @@ use crate::{
         topic::TopicFilter,
     },
     session::PublishWait,
-    shard::{Shard, connection::ReadPause, input::PacketOutcome},
+    shard::{Shard, connection::ReadPause, input::PacketOutcome, pending_requests::PendingRequest},
     time::Moment,
 };
 
-/// A packet with more filters is assumed to match, which limits the comparisons for one packet.
-const COMPARED_FILTERS: usize = 16;
+/// A packet with more filters is assumed to match, and so is one that would need more comparisons.
+const COMPARED_FILTERS: usize = 1024;
+const COMPARISONS: usize = 16 * 1024;
+
+fn is_assumed_to_match(filters: &[&str], others: usize) -> bool {
+    others > 0 && (filters.len() > COMPARED_FILTERS || filters.len() * others > COMPARISONS)
+}
 
 impl Shard {
     /// # Errors
@@ -46,16 +51,26 @@ impl Shard {
     ) -> Result<(), PacketOutcome> {
         let filters = Vec::from_iter(packet.filters().take(COMPARED_FILTERS + 1));
         let is_subscribing = self.connections.get(slot).is_some_and(|connection| {
+            let pending = connection.subscribing.iter().map(|one| one.asks.len());
             let mut asks = connection.subscribing.iter().flat_map(|one| &one.asks);
-            asks.any(|ask| {
-                filters.len() > COMPARED_FILTERS || filters.contains(&ask.asked.as_str())
-            })
+            is_assumed_to_match(&filters, pending.sum())
+                || asks.any(|ask| filters.contains(&ask.asked.as_str()))
         });
         if is_subscribing {
             self.pause(now, slot, ReadPause::Subscribe);
             return Err(PacketOutcome::Stop);
         }
         self.await_own_messages(now, slot, &filters)
+    }
+
+    /// Later packets need not wait for a message that is applied, although its acknowledgement is delayed.
+    pub(super) fn handle_publish_applied(&mut self, now: Moment, id: RequestId) {
+        if let Some(PendingRequest::Publish(of, _)) = self.requests.get(id)
+            && self.requests.take_topic(id).is_some()
+            && self.connections.find(of).is_some()
+        {
+            self.resume(now, of.slot, ReadPause::LogAnswer);
+        }
     }
 
     fn await_own_messages(
@@ -96,7 +111,7 @@ impl Shard {
                 )
         };
         !topics.is_empty()
-            && (filters.len() > COMPARED_FILTERS
+            && (is_assumed_to_match(filters, topics.len())
                 || (filters.iter()).any(|text| TopicFilter::new(text).is_ok_and(&matches)))
     }
 }

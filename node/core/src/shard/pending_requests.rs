@@ -74,6 +74,10 @@ impl PendingRequests {
         }
     }
 
+    pub(super) fn take_topic(&mut self, id: RequestId) -> Option<TopicName> {
+        self.requests.get_mut(id.0)?.1.take()
+    }
+
     pub(super) fn topic(&self, id: RequestId) -> Option<&TopicName> {
         self.requests.get(id.0)?.1.as_ref()
     }

@@ -31,8 +31,11 @@ use crate::{
 const FULL: u64 = 1 << 20;
 /// Half a step exceeds the default send window, so a subscriber that acknowledges in batches stays below its ceiling.
 const STEP: u64 = FULL / 32;
-/// The highest ceiling of a queue that grows. The rest of the queue takes the messages that publishers have in flight.
-const MAX_GROWTH: u64 = FULL - 2 * STEP;
+/// The highest ceiling of a queue that has grown. A fast publisher keeps a queue at its ceiling, so the rest of the queue has to
+/// take what arrives during the subscriber's next pause.
+const MAX_GROWTH: u64 = FULL / 2;
+/// The highest ceiling of a queue whose subscriber has just returned. The rest takes the messages that publishers have in flight.
+const MAX_CEILING: u64 = FULL - STEP;
 /// How many of the long queues that get one message are examined, which limits the work for a broadcast.
 const QUEUES_PER_MESSAGE: usize = 8;
 /// How often queues that are no longer long are forgotten.
@@ -77,7 +80,7 @@ impl DelayedAnswers {
             progress: None,
             unchanged_since: context.now,
             oldest_due: context.now,
-            ceiling: u64::MAX,
+            ceiling: MAX_CEILING,
             shortest: u64::MAX,
             shortest_before: u64::MAX,
         });
@@ -97,6 +100,7 @@ impl DelayedAnswers {
             self.delaying.extend(self.current);
         }
         queue.answers.push(answer);
+        context.send_to_shard(answer.0, ShardEvent::PublishApplied { id: answer.1 });
     }
 
     pub(super) fn end_command(&mut self) {
@@ -145,19 +149,26 @@ impl LongQueue {
             (self.progress, self.unchanged_since) = (progress, context.now);
         }
         let above = ((length + STEP / 2) / STEP + 1) * STEP;
-        if above < self.ceiling || self.idle_at() <= context.now {
-            self.ceiling = above;
-        } else if length > self.ceiling {
+        let is_idle = self.idle_at() <= context.now;
+        self.ceiling = self.ceiling.min(above);
+        if is_idle {
+            self.raise_ceiling(above);
+        }
+        if length > self.ceiling {
             self.ceiling = self.ceiling.min(MAX_GROWTH);
         }
         self.shortest = self.shortest.min(length);
-        length > self.ceiling
+        !is_idle && length > self.ceiling
+    }
+
+    fn raise_ceiling(&mut self, ceiling: u64) {
+        self.ceiling = self.ceiling.max(ceiling.min(MAX_GROWTH));
     }
 
     /// Publishers on a timer ignore a delay, so the queue may be far above its ceiling when the subscriber begins to catch up.
     fn handle_timeout(&mut self) {
         if self.shortest < self.shortest_before {
-            self.ceiling = self.ceiling.max(self.shortest.next_multiple_of(STEP));
+            self.raise_ceiling(self.shortest.next_multiple_of(STEP));
         }
         self.shortest_before = self.shortest;
     }

@@ -269,16 +269,20 @@ fn a_connected_client_that_consumes_nothing_holds_publishers_for_a_second_once()
     assert_eq!(scenario.answered(), [(third, true)]);
 }
 
-/// A subscriber that has returned to 200 of at most 640 messages, and how many it has consumed.
+/// A subscriber that has returned to some of at most 640 messages, and how many it has consumed.
 struct Returned(Scenario, Epoch, u64);
 
 impl Returned {
     fn begin() -> Self {
+        Self::with(200)
+    }
+
+    fn with(queued: usize) -> Self {
         let mut scenario = Scenario::with(SessionLimits {
             messages: 640,
             ..TERMS
         });
-        scenario.publish_singly(200);
+        scenario.publish_singly(queued);
         let epoch = scenario.claim(scenario.subscriber.clone());
         Self(scenario, epoch, 0)
     }
@@ -315,10 +319,31 @@ fn a_long_queue_delays_answers_only_while_it_grows() {
 #[test]
 fn a_subscriber_that_has_fallen_behind_timers_delays_nothing_once_it_catches_up() {
     let mut returned = Returned::begin();
-    let behind = Vec::from_iter((0..100).map(|_| returned.round(4, 1)));
+    let behind = Vec::from_iter((0..100).map(|_| returned.round(4, 3)));
     assert_eq!(behind[80..], [0; 20]);
-    let catching_up = Vec::from_iter((0..60).map(|_| returned.round(4, 6)));
+    let catching_up = Vec::from_iter((0..60).map(|_| returned.round(4, 5)));
     assert_eq!(catching_up[42..], [4; 18]);
+}
+
+#[test]
+fn pauses_of_a_subscriber_raise_its_ceiling_to_half_of_the_limit_at_most() {
+    let mut returned = Returned::begin();
+    for _ in 0..8 {
+        returned.round(1, 1);
+        returned.round(1, 0);
+        returned.0.world.advance(1_000);
+        assert_eq!(returned.round(30, 1), 30, "an idle subscriber delays none");
+    }
+    assert_eq!(returned.round(5, 100), 0);
+    assert_eq!(returned.0.answered(), [], "345 messages are left");
+    returned.round(0, 25);
+    assert_eq!(returned.0.answered().len(), 5);
+}
+
+#[test]
+fn a_subscriber_that_returns_to_a_nearly_full_queue_delays_answers_before_it_is_full() {
+    let mut returned = Returned::with(615);
+    assert_eq!(returned.round(20, 1), 5);
 }
 
 #[test]
