@@ -9,6 +9,8 @@ const RETAIN = { qos: 1, retain: true };
 const MANY = 100_000;
 /** CPU time of the page's thread, so that a busy machine does not count. Drawing a row for each topic takes many seconds. */
 const ACTION_SECONDS = 0.5;
+/** Loading takes 100 requests in sequence and may use 10 s of CPU time, of which a busy machine grants a fraction each second. */
+const LOADING_TIMEOUT_MS = 120_000;
 
 const item = (tab, name) => tab.main.getByRole("treeitem").filter({ has: tab.page.getByText(name, { exact: true }) });
 const panel = (tab) => tab.main.getByRole("region", { name: "Selected topic" });
@@ -186,7 +188,7 @@ test("Browse stays responsive with 100,000 retained topics on one level", async 
   // The selection opens the level, so each of the 100 pages is sorted into the rows.
   await measure("loading", 100 * 0.1, async () => {
     await tab.go(`#/topics?space=${broker.id}&topic=meter/m0`);
-    await tab.see(/^100,000 topics$/);
+    await tab.see(/^100,000 topics$/, tab.main, LOADING_TIMEOUT_MS);
   });
   await measure("the last row", ACTION_SECONDS, async () => {
     await press(tab, "End");

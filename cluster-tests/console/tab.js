@@ -99,9 +99,9 @@ class Tab {
   }
 
   /** Waits until the text is visible. */
-  async see(text, scope = this.main) {
+  async see(text, scope = this.main, timeout = TIMEOUT_MS) {
     try {
-      await scope.getByText(text).filter({ visible: true }).first().waitFor();
+      await scope.getByText(text).filter({ visible: true }).first().waitFor({ timeout });
     } catch (cause) {
       throw new Error(`the page does not show ${text}, but:\n${await this.page.locator("body").innerText()}`, { cause });
     }
