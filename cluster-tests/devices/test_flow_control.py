@@ -188,7 +188,8 @@ def test_a_new_reader_of_a_stream_does_not_get_its_own_earlier_message_that_a_qu
     create_stream(site, site.events)
     for _ in range(10):
         client = site.connect_back_end()
-        client.send(packets.publish(site.events, b"earlier", 1, 1), packets.subscribe(2, ("$stream/history", 1)))
+        earlier = packets.publish(site.events, b"earlier", 1, 1, properties={})
+        client.send(earlier, packets.subscribe(2, ("$stream/history", 1), properties={}))
         assert {client.next()[0] for _ in range(2)} == {PUBACK, packets.SUBACK}
         client.publish(site.events, END)
         assert client.until(END) == []
