@@ -18,7 +18,7 @@ use crate::{
     shard::{
         Shard,
         client_activity::is_device,
-        connection::{Flag, Phase, ReadPause},
+        connection::{Connection, Flag, Phase, ReadPause},
     },
     time::Moment,
 };
@@ -35,6 +35,14 @@ pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Ends the handover of a client that never stops sending, such as a second device with the same client ID.
 pub(super) const MAX_HANDOVER: Duration = Duration::from_secs(5 * 60);
 
+impl Connection {
+    /// Whether the connection was taken over and has no persistent session. Its subscriptions then have no effect, and a wait for one could
+    /// outlast the handover.
+    pub(super) fn has_lost_clean_session(&self) -> bool {
+        self.has(Flag::TakenOver) && self.persistent.is_none()
+    }
+}
+
 impl Shard {
     /// Whether the driver has to read the socket until it is empty, without waiting for an event, and then call
     /// [`Self::handle_input_drained`].
@@ -43,13 +51,6 @@ impl Shard {
         self.connections
             .get(slot)
             .is_some_and(|connection| connection.has(Flag::TakenOver))
-    }
-
-    /// Whether a connection without a persistent session was taken over. Its SUBSCRIBEs have no effect, and each would extend the
-    /// handover by a round trip.
-    pub(super) fn has_lost_clean_session(&self, slot: u32) -> bool {
-        let connection = self.connections.get(slot);
-        connection.is_some_and(|one| one.has(Flag::TakenOver) && one.persistent.is_none())
     }
 
     /// Handles that a read found nothing, and no complete packet is left.
@@ -84,6 +85,9 @@ impl Shard {
                 self.schedule.handovers.push_back(due);
                 let check = (now + EXTENSION_INTERVAL, now, conn.into());
                 self.schedule.handover_checks.push_back(check);
+                if connection.has_lost_clean_session() {
+                    self.resume(now, conn.slot, ReadPause::Subscribe);
+                }
             }
             Phase::Leaving | Phase::Closing(_) => self.close_without_output(conn.slot),
             Phase::Claiming => {}

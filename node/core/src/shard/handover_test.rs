@@ -61,6 +61,20 @@ fn the_old_connection_is_read_but_gets_nothing() {
 }
 
 #[test]
+fn the_subscriptions_of_an_old_clean_connection_delay_none_of_its_messages() {
+    let mut rig = Rig::alone();
+    let subscriber = rig.subscriber(broker(), "t", QoS::AtMostOnce);
+    let old = rig.client(broker(), "old");
+    let subscription = subscribe(1, &[("u", QoS::AtMostOnce)]);
+    let message = publish("t", b"last", 0, false);
+    rig.send(old, &subscription);
+    assert_eq!(rig.feed(old, &message), 0);
+    take_over(&mut rig, old);
+    rig.send(old, &[subscription, message].concat());
+    assert_eq!(rig.read(subscriber).len(), 1);
+}
+
+#[test]
 fn an_empty_socket_without_a_disconnect_publishes_the_will() {
     let mut rig = Rig::alone();
     let old = rig.client(broker(), "old");

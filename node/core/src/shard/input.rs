@@ -156,7 +156,9 @@ impl Shard {
     ) -> PacketOutcome {
         match packet {
             Packet::Publish(publish) => return self.publish(now, slot, publish),
-            Packet::Subscribe(_) if self.has_lost_clean_session(slot) => {}
+            Packet::Subscribe(_) | Packet::Unsubscribe(_)
+                if (self.connections.get(slot)).is_some_and(|one| one.has_lost_clean_session()) => {
+            }
             Packet::Subscribe(subscribe) => {
                 return match self.order_subscribe(now, slot, subscribe) {
                     Ok(()) => self.subscribe(now, slot, subscribe),

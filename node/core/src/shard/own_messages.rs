@@ -149,4 +149,30 @@ mod tests {
             rig.send(conn, &waiting);
         }
     }
+
+    #[test]
+    fn many_filters_that_do_not_match_pass_an_own_logged_message() {
+        let mut rig = Rig::alone();
+        let conn = rig.client(broker(), "c");
+        rig.send(conn, &publish("a/b", b"", 0, true));
+        let texts = Vec::from_iter((0..17).map(|number| format!("c/{number}")));
+        let filters = Vec::from_iter(texts.iter().map(|text| (text.as_str(), QoS::AtMostOnce)));
+        rig.send(conn, &subscribe(1, &filters));
+    }
+
+    #[test]
+    fn a_subscribe_does_not_wait_for_the_delayed_puback_of_an_applied_message() {
+        let mut rig = Rig::alone();
+        let conn = rig.client(broker(), "c");
+        rig.send(conn, &publish("a/b", b"on", 1, true));
+        let waiting = subscribe(2, &[("a/+", QoS::AtMostOnce)]);
+        assert_eq!(rig.feed(conn, &waiting), 0);
+        for request in rig.requests() {
+            if let ControlRequest::Publish { id, .. } = request {
+                rig.event(ShardEvent::PublishApplied { id });
+            }
+        }
+        assert_eq!(rig.resumed(), [conn.slot]);
+        rig.send(conn, &waiting);
+    }
 }

@@ -296,7 +296,7 @@ impl Shard {
             self.drop_unread_publish(publish.qos);
             return Err(PacketOutcome::Done);
         }
-        if !connection.subscribing.is_empty() {
+        if !connection.subscribing.is_empty() && !connection.has_lost_clean_session() {
             // The client does not wait for its SUBACK. It may subscribe to what it publishes now, and has to get that.
             self.pause(now, slot, ReadPause::Subscribe);
             return Err(PacketOutcome::Stop);
