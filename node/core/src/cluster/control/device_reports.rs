@@ -4,7 +4,10 @@
 //! A report for [`crate::state::replica::Effect::DeviceOffline`] follows the release, and takes another link than the messages of the
 //! next connection, so it can arrive after them. A repeat takes the same link as the report, and so arrives last.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
 use crate::{
     cluster::{control::Context, shard_messages::ShardEvent},
@@ -20,13 +23,16 @@ const CHECKS_PER_CALL: usize = 512;
 /// One shard publishes all reports, which keeps their order.
 const SHARD: ShardId = ShardId(0);
 
-/// The reports that may still be in transit, in the order of their next check.
 #[derive(Debug, Default)]
-pub(super) struct DeviceReports(VecDeque<(Moment, Report)>);
+pub(super) struct DeviceReports {
+    /// The last report of each device, while it may be in transit. Earlier ones took the same link, and need no repeat.
+    last: BTreeMap<Principal, Report>,
+    /// One for each of those reports, in the order of their times.
+    checks: VecDeque<(Moment, Principal)>,
+}
 
 #[derive(Debug)]
 struct Report {
-    device: Principal,
     presence: Presence,
     sent_at: Moment,
 }
@@ -39,34 +45,42 @@ impl DeviceReports {
 
     pub(super) fn repeat_outdated(&mut self, context: &mut Context<'_>) {
         for _ in 0..CHECKS_PER_CALL {
-            let Some((_, report)) = self.0.pop_front_if(|(at, _)| *at <= context.now) else {
+            let Some((_, device)) = self.checks.pop_front_if(|(at, _)| *at <= context.now) else {
                 return;
+            };
+            let Some(report) = self.last.remove(&device) else {
+                continue;
             };
             // A node that reads its links for none of this time is declared down.
             let may_be_in_transit =
                 context.now.since(report.sent_at) < context.config.timing.down_after;
-            if context.state.presence(&report.device) != report.presence {
-                context.send_to_shard(SHARD, ShardEvent::DeviceChanged(report.device));
-                self.watch(context, report.device);
+            if context.state.presence(&device) != report.presence {
+                context.send_to_shard(SHARD, ShardEvent::DeviceChanged(device));
+                self.watch(context, device);
             } else if may_be_in_transit {
-                self.0.push_back((context.now + CHECK_INTERVAL, report));
-            } else if self.0.is_empty() {
-                self.0.shrink_to_fit();
+                self.insert(context.now, device, report);
+            } else if self.checks.is_empty() {
+                self.checks.shrink_to_fit();
             }
         }
     }
 
     pub(super) fn next_deadline(&self) -> Option<Moment> {
-        self.0.front().map(|(at, _)| *at)
+        self.checks.front().map(|(at, _)| *at)
     }
 
     fn watch(&mut self, context: &Context<'_>, device: Principal) {
         let report = Report {
-            device,
             presence: context.state.presence(&device),
             sent_at: context.now,
         };
-        self.0.push_back((context.now + CHECK_INTERVAL, report));
+        self.insert(context.now, device, report);
+    }
+
+    fn insert(&mut self, now: Moment, device: Principal, report: Report) {
+        if self.last.insert(device, report).is_none() {
+            self.checks.push_back((now + CHECK_INTERVAL, device));
+        }
     }
 }
 
@@ -89,7 +103,8 @@ mod tests {
                 incarnation,
                 principal,
             };
-            world.inject(0, vec![effect]);
+            // Several reports of one device need only one repeat.
+            world.inject(0, vec![effect.clone(), effect]);
             world.advance(reconnect_after_ms);
             world.request(0, 1, ControlRequest::login(claim, Default::default()));
             world.advance(20_000);
