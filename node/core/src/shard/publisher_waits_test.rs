@@ -109,6 +109,29 @@ fn a_sleeper_that_wakes_has_to_take_what_waited_before_it_is_waited_for() {
 }
 
 #[test]
+fn a_client_that_was_catching_up_is_waited_for_when_its_backlog_grows() {
+    let mut rig = Rig::with(tight());
+    let sleeper = rig.subscriber(broker(), "t", Q1);
+    let publisher = rig.client(broker(), "p");
+    fill(&mut rig, publisher, 1..=90);
+    rig.pass(IDLE_READER_DELAY + SLACK);
+    let take = |rig: &mut Rig, ids: std::ops::RangeInclusive<u16>| {
+        for id in ids {
+            rig.read(sleeper);
+            rig.send(sleeper, &puback(id));
+        }
+    };
+    take(&mut rig, 1..=60);
+    fill(&mut rig, publisher, 1..=40);
+    take(&mut rig, 61..=91);
+    fill(&mut rig, publisher, 1..=20);
+    take(&mut rig, 92..=92);
+    pubacks(&mut rig, publisher);
+    fill(&mut rig, publisher, 1..=1);
+    assert_eq!(pubacks(&mut rig, publisher), 0);
+}
+
+#[test]
 fn a_client_that_catches_up_is_not_waited_for() {
     let mut rig = Rig::with(tight());
     let sleeper = rig.subscriber(broker(), "t", Q1);
