@@ -1,5 +1,6 @@
 """A value that is null gives the default, omits a field of a Kubernetes object, or is refused by its name."""
 
+import functools
 import json
 import re
 import tomllib
@@ -61,6 +62,12 @@ def objects(values):
     return found
 
 
+@functools.cache
+def default_objects(values_json):
+    """The keys of one section have the same values without them, and each rendering takes a tenth of a second."""
+    return objects(json.loads(values_json))
+
+
 @pytest.mark.parametrize("path", list(paths(DEFAULTS)), ids=".".join)
 def test_null_is_the_default_or_omits_a_field_or_is_refused(path):
     name = ".".join(path)
@@ -70,7 +77,7 @@ def test_null_is_the_default_or_omits_a_field_or_is_refused(path):
     except helm.HelmError as error:
         assert f"missing property '{path[-1]}'" in str(error) or re.search(f"'/{'/'.join(path)}': got null", str(error))
         return
-    default = objects(changed(features, path, is_null=False))
+    default = default_objects(json.dumps(changed(features, path, is_null=False)))
     assert is_part(found, default) if name.startswith(OMITTED) else found == default
 
 
