@@ -208,7 +208,7 @@ impl Replica {
         held.map(|id| id.spool.partition()).collect()
     }
 
-    /// Those of [`Self::held_spools`] that are at twice a limit.
+    /// The held spools that are at twice a limit.
     pub(crate) fn overfull_spools(&self) -> HeldPartitions {
         if self.data_groups.is_unused() {
             return self.spools.overfull().clone();

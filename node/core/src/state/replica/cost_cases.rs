@@ -33,7 +33,7 @@ use crate::{
 pub(super) struct Case {
     pub(super) name: &'static str,
     pub(super) prepare: Box<dyn Fn(&mut Cluster) -> Entry>,
-    /// Its preparation is long, and data groups play no part in it.
+    /// Whether the case takes long to prepare, and does not involve data groups.
     pub(super) is_large: bool,
 }
 
