@@ -263,6 +263,19 @@ fn many_fast_nodes_do_not_cost_a_slow_one_its_lease() {
     }
 }
 
+/// The clients send four times as much as the slow node applies, but too little to fill the entries.
+#[test]
+fn a_sudden_load_in_small_entries_does_not_cost_a_slow_node_its_lease() {
+    let mut cluster = SlowCluster::new(&[10_000, 200, 10_000, 10_000]);
+    for step in 0..8_000 / STEP_MS as usize {
+        for command in step * 8..(step + 1) * 8 {
+            cluster.request([0, 2, 3][command % 3], [update(None)]);
+        }
+        cluster.step();
+        cluster.assert_serving();
+    }
+}
+
 #[test]
 fn a_burst_of_commands_on_all_nodes_costs_no_lease_and_is_reported() {
     let mut cluster = SlowCluster::new(&[1_000; 3]);

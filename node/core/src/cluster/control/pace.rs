@@ -46,6 +46,8 @@ pub(super) struct Pace {
     min_batch: usize,
     /// The work lane has had [`INITIAL_BATCH`] commands since the last step.
     is_busy: bool,
+    /// The most commands that the lanes have had since the last step.
+    most_commands: usize,
     /// Its applied commands at the last step.
     answered: u64,
     strain: u32,
@@ -74,6 +76,7 @@ impl Pace {
             batch: INITIAL_BATCH,
             min_batch: SMALL_BATCH,
             is_busy: false,
+            most_commands: 0,
             answered: 0,
             strain: 0,
             limited_at: None,
@@ -126,6 +129,7 @@ impl Pace {
             self.stalled_at = Some(now);
         }
         self.is_busy |= proposer.len() >= INITIAL_BATCH;
+        self.most_commands = self.most_commands.max(proposer.len());
         if now >= self.next_step {
             self.step(now, proposer.answered());
         }
@@ -140,10 +144,11 @@ impl Pace {
         self.batch
     }
 
-    /// How long the work lane takes at least for as many commands as it may have in flight.
+    /// How long the work lane takes at least for as many commands as it may have in flight. A peer's lag is reported late,
+    /// and has grown by then, so it counts twice.
     pub(super) fn round(&self) -> Duration {
-        self.round
-            .max(self.peer_lag.saturating_sub(self.target / 2))
+        let excess = self.peer_lag.saturating_sub(self.target / 2);
+        self.round.max((excess * 2).min(self.target * 8))
     }
 
     /// How many commands of a kind that can wait may be in a work lane of this length. `yields`: more urgent ones are waiting.
@@ -200,8 +205,10 @@ impl Pace {
         if lag > interval {
             self.limited_at = Some(now);
         }
+        let used = std::mem::take(&mut self.most_commands);
         if lag > self.target {
-            self.batch = (self.batch * 2 / 3).max(self.min_batch);
+            // Shrinking a size that no entry has reached would slow nothing down for several steps.
+            self.batch = (self.batch.min(used) * 2 / 3).max(self.min_batch);
             self.strain = (self.strain + STRAIN).min(8 * STRAIN);
         } else {
             // Steps have no timer, so an idle node catches up on them.
