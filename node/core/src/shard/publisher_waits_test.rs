@@ -124,7 +124,7 @@ fn a_client_that_was_catching_up_is_waited_for_when_its_backlog_grows() {
     take(&mut rig, 1..=60);
     fill(&mut rig, publisher, 1..=40);
     take(&mut rig, 61..=91);
-    fill(&mut rig, publisher, 1..=20);
+    fill(&mut rig, publisher, 1..=8);
     take(&mut rig, 92..=92);
     pubacks(&mut rig, publisher);
     fill(&mut rig, publisher, 1..=1);

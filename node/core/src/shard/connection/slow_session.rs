@@ -19,8 +19,8 @@ pub(in crate::shard) struct SlowSession {
     pub(in crate::shard) must_take: usize,
     /// Its backlog when the client began to take these.
     pub(in crate::shard) initial_backlog: Option<usize>,
-    /// Whether the client got this further round because its backlog shrank in the previous one.
-    pub(in crate::shard) is_catching_up: bool,
+    /// Its least backlog in a further round, which it gets if the backlog shrank in the previous one.
+    pub(in crate::shard) least_backlog: Option<usize>,
     /// Once no answer waits for it: what it adds to the shard's unread bytes, and since when its client has read
     /// nothing.
     pub(in crate::shard) unread: Option<(Moment, usize)>,
@@ -54,15 +54,15 @@ impl Connection {
         let backlog = || self.outbound.unacknowledged();
         let initial = *slow.initial_backlog.get_or_insert_with(backlog);
         slow.must_take -= 1;
-        // A burst would otherwise fill the backlog before the round ends.
-        if slow.is_catching_up && backlog() > initial + initial / 4 {
-            slow.must_take = 0;
-        }
-        if slow.must_take == 0 {
+        slow.least_backlog = slow.least_backlog.map(|least| least.min(backlog()));
+        // A burst would fill the backlog before the round ends, so growth ends it at once.
+        let has_grown = (slow.least_backlog).is_some_and(|least| backlog() > least + least / 8);
+        if slow.must_take == 0 || has_grown {
             // A client that is catching up goes on without delaying its publishers.
-            slow.initial_backlog = Some(backlog()).filter(|left| (1..initial).contains(left));
+            slow.initial_backlog =
+                Some(backlog()).filter(|left| !has_grown && (1..initial).contains(left));
             slow.must_take = slow.initial_backlog.unwrap_or(0);
-            slow.is_catching_up = slow.must_take > 0;
+            slow.least_backlog = slow.initial_backlog;
         }
     }
 
