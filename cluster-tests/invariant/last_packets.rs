@@ -73,12 +73,21 @@ impl Simulation {
         self.p.fault_every != 0 || self.p.members_every != 0
     }
 
+    /// Whether the nodes were starved between the client's close and that of its node. A handover does not outlast such a hang.
+    pub(super) fn has_closed_in_starvation(&self, record: &Conn) -> bool {
+        let (first, last) = (record.closed_by_client, record.closed_by_node);
+        self.starvations.iter().any(|span| {
+            first.is_some_and(|at| at <= *span.end()) && last.is_none_or(|at| at >= *span.start())
+        })
+    }
+
     /// While the metadata log has no fault, no will follows a DISCONNECT, whatever the data groups do.
     fn check_wills_after_disconnect(&mut self) {
         let has_fired = |record: &Conn| {
             record.close_reason == Some(CloseReason::ClientDisconnect)
                 && !record.keeps_will
                 && !record.disconnected_late
+                && !self.has_closed_in_starvation(record)
                 && record.will.is_some_and(|will| self.pubs[will].fired > 0)
         };
         if let Some(conn) = self
@@ -154,6 +163,7 @@ impl Simulation {
                 Some(CloseReason::ClientDisconnect | CloseReason::Takeover)
             );
             if !is_orderly
+                || self.has_closed_in_starvation(record)
                 || self.was_revoked(conn)
                 || self.was_restricted(record.client, record.created)
             {

@@ -50,6 +50,7 @@ impl Simulation {
         // A resent message belongs to two connections. In a persistent session, QoS 0 may overtake the queue.
         let is_promised = self.p.is_finalized
             && !self.has_faults()
+            && !self.has_closed_in_starvation(publisher)
             && !record.is_resent
             && self.clients[self.conns[conn].client].kept.is_none();
         let Some(epoch) = publisher.epoch.filter(|_| is_promised) else {

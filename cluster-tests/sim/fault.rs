@@ -198,6 +198,7 @@ impl Simulation {
         let until = self.now + self.rng.within(3_000, 8_000);
         self.counts.add("fault: all nodes starved");
         note!(self, "all nodes are starved until {until}");
+        self.starvations.push(self.now..=until);
         for a in 0..self.nodes.len() {
             for b in (0..self.nodes.len()).filter(|b| *b != a) {
                 self.net.cut(a, b, Lines::Raft, until);

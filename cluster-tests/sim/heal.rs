@@ -336,8 +336,13 @@ impl Simulation {
             if let Some(shard) = node.shards.iter().position(|shard| !shard.is_idle()) {
                 return Some(format!("shard {shard} of n{n} has work"));
             }
-            let sockets = node.shards.iter().flat_map(|shard| shard.sockets.values());
-            if let Some(socket) = sockets.into_iter().find(|socket| !socket.rest.is_empty()) {
+            let unhandled = node.shards.iter().find_map(|shard| {
+                let mut sockets = shard.sockets.iter();
+                sockets.find(|(slot, socket)| {
+                    !socket.rest.is_empty() || shard.core.has_read_ahead(**slot)
+                })
+            });
+            if let Some((_, socket)) = unhandled {
                 return Some(format!(
                     "conn {} has packets that are not handled",
                     socket.conn

@@ -224,6 +224,10 @@ impl Params {
     fn overload(&mut self, rng: &mut Rng) {
         self.remove_faults();
         (self.active, self.think) = (12_000, 15);
+        if !self.holds {
+            // The model expects no drops, and a few seconds of this load would fill the small queue of an offline session.
+            self.limits.queue_messages = Limits::default().queue_messages;
+        }
         let costs = (0..self.nodes).map(|_| *rng.pick(&[100, 2_000, 6_000]));
         self.apply_costs = costs.collect();
         self.starves = rng.chance(1, 2);

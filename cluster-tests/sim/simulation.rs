@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    ops::RangeInclusive,
     rc::Rc,
     sync::Arc,
 };
@@ -104,6 +105,8 @@ pub(crate) struct Simulation {
     pub(crate) claimants: BTreeMap<SessionKey, ConnNo>,
     /// How long all machines were suspended together.
     pub(crate) slept: u64,
+    /// When no node's lease was renewed.
+    pub(crate) starvations: Vec<RangeInclusive<u64>>,
     order: u64,
     pub(crate) is_healing: bool,
     pub(crate) healing: Healing,
@@ -185,6 +188,7 @@ impl Simulation {
             clock_error: ClockError::default(),
             claimants: BTreeMap::new(),
             slept: 0,
+            starvations: Vec::new(),
             order: 0,
             is_healing: false,
             healing: Healing::default(),
