@@ -1,4 +1,4 @@
-"""The tests that take a `site` start at once, on threads, against clusters that they share; pytest collects their outcomes.
+"""The tests that take a `site` run concurrently, on threads, against clusters that they share; pytest collects their outcomes.
 
 Each runs in a new broker and in a new registry. The marker `on` names its cluster and its kinds of space.
 """
@@ -32,6 +32,8 @@ CLUSTERS = {
 }
 # For the tests that do not wait. More would only add latency, since they share Python's global lock.
 THREADS = 4
+# Each test begins with new passwords. A busy machine cannot hash those of all tests within the timeout of a login.
+WAITING_THREADS = 16
 OUTCOME = pytest.StashKey()
 
 # No package registry has the library's source, and a skipped test fails the run.
@@ -40,7 +42,7 @@ collect_ignore = [] if "PUBSUBCLIENT_SOURCE" in os.environ else ["test_pubsubcli
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "on(*clusters, kinds, labels): keys of CLUSTERS, and the kinds and labels of the space")
-    config.addinivalue_line("markers", "waits: mostly waits, and so gets a thread of its own")
+    config.addinivalue_line("markers", "waits: mostly waits, and so runs in a larger pool of threads")
 
 
 def pytest_generate_tests(metafunc):
@@ -85,7 +87,7 @@ def pytest_runtestloop(session):
             cluster.wait_started()
             if cluster.data_groups:
                 wait_for_data_groups(cluster)
-        working, waiting = ThreadPoolExecutor(THREADS), ThreadPoolExecutor(len(items))
+        working, waiting = ThreadPoolExecutor(THREADS), ThreadPoolExecutor(WAITING_THREADS)
         for pool in working, waiting:
             stack.callback(pool.shutdown, cancel_futures=True)
         for item in items:

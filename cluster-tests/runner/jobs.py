@@ -256,7 +256,7 @@ def suites(is_long: bool) -> list[Job]:
         suite("api-operations", "api", f"{PYTEST} cluster-tests/api/operations.py", LIGHT, "packages", "released-binary"),
         Job("api-descriptors", "api", descriptors, LIGHT, ("python", "test-build")),
         suite("access", "access", access, HEAVY if is_long else BUSY, "packages", "released-binary"),
-        suite("devices", "clients", f"{PYTEST} cluster-tests/devices", HEAVY if is_long else BUSY, "released-binary"),
+        suite("devices", "clients", f"{PYTEST} cluster-tests/devices", HEAVY, "released-binary"),
         suite("operations", "operations", f"{PYTEST} cluster-tests/operations", BUSY, "packages"),
         suite("console", "console", 'PYTHONPATH=cluster-tests "$PYTHON" cluster-tests/console/run.py', HEAVY, "npm", "browser"),
         *(suite(f"monitoring-{name}", "monitoring", f"{PYTEST} cluster-tests/monitoring/test_{name}.py", LIGHT, "packages")
