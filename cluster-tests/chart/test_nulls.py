@@ -68,6 +68,7 @@ def default_objects(values_json):
     return objects(json.loads(values_json))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("path", list(paths(DEFAULTS)), ids=".".join)
 def test_null_is_the_default_or_omits_a_field_or_is_refused(path):
     name = ".".join(path)

@@ -41,12 +41,12 @@ LONG_RELEASED_DATA = [
 LONG_RELEASED_BACKUPS = ["format-6-six-nodes.backup"]
 # The files of cluster-tests/integrations that are not LIGHT.
 INTEGRATION_LOADS = {
-    "data_group_changes": BUSY, "data_groups": BUSY, "data_group_nodes": BUSY, "data_group_recovery": BUSY,
+    "data_groups": BUSY, "data_group_nodes": BUSY, "data_group_recovery": BUSY,
     "faults": BUSY, "data_group_operations": BUSY, "bad_targets": BUSY, "kafka": BUSY,
     "transforms": BUSY, "transform_faults": BUSY, "transform_isolation": EXCLUSIVE, "jq": BUSY, "replays": BUSY,
     "released_transforms": BUSY,
 }
-# Its nine nodes have the default timeouts in the long form, and lose their leases if they share a core with other jobs.
+# Only in the long form. Its nine nodes have the default timeouts, and lose their leases if they share a core with other jobs.
 LONG_INTEGRATION_LOADS = {"data_group_changes": EXCLUSIVE}
 
 # Reuses the build of `cargo run --release`. The programs get a path of their own, because the job `build` replaces the broker.
@@ -292,7 +292,8 @@ def integration_tests(is_long: bool) -> list[Job]:
         load, job = loads.get(name, LIGHT), f"integrations-{name.replace('_', '-')}"
         needs = ("build", "python", *(["released-binary"] if is_long and name == "secrets" else []))
         needs += {"jq": ("jq",), "released_transforms": ("jq", "released-binary")}.get(name, ())
-        jobs.append(Job(job, "integrations", command, load, needs, after=("packages",)))
+        tier = Tier.LONG if name in LONG_INTEGRATION_LOADS else Tier.ALL
+        jobs.append(Job(job, "integrations", command, load, needs, after=("packages",), tier=tier))
     return jobs
 
 
