@@ -17,9 +17,9 @@ pub(in crate::shard) struct SlowSession {
     pub(in crate::shard) since: Moment,
     /// How many messages its client has to take before publishers wait for it (again).
     pub(in crate::shard) must_take: usize,
-    /// Its backlog when the client began to take these.
+    /// The backlog when the client began to take the messages of `must_take`.
     pub(in crate::shard) initial_backlog: Option<usize>,
-    /// Its least backlog in a further round, which it gets if the backlog shrank in the previous one.
+    /// The least backlog in a further round, which the client gets if its backlog shrank in the previous one.
     pub(in crate::shard) least_backlog: Option<usize>,
     /// Once no answer waits for it: what it adds to the shard's unread bytes, and since when its client has read
     /// nothing.
