@@ -250,6 +250,18 @@ CLIENTS = [
         "{{ $value }} integrations are stalled, with the cause {{ $labels.cause }}.",
     ),
     Alert(
+        "MainstayBacklogFills", "warning", "1m",
+        f"min by ({CLUSTER}, kind, name, resource) (mainstay_backlog_time_left_seconds) > 0 < 86400",
+        "A backlog will hold its publishers within a day",
+        "{{ $labels.name }} of {{ $labels.resource }} is full in {{ $value | humanizeDuration }}, unless it is consumed.",
+    ),
+    Alert(
+        "MainstayBacklogFull", "critical", None,
+        f"min by ({CLUSTER}, kind, name, resource) (mainstay_backlog_time_left_seconds) == 0",
+        "A full backlog holds its publishers",
+        "{{ $labels.name }} of {{ $labels.resource }} is full.",
+    ),
+    Alert(
         "MainstaySpoolsOverflow", "critical", None,
         f'sum by ({CLUSTER}) (increase(mainstay_messages_dropped_total{{reason="spool_full"}}[15m])) > 0',
         "A full spool dropped messages",

@@ -27,6 +27,7 @@ from .prometheus import Prometheus
 SHORT_FOR = 6
 # The others keep their `for`, or one slow fsync of a busy machine would fire MainstayFsyncSlow.
 SHORTENED = {
+    "MainstayBacklogFills",
     "MainstayDiskNearlyFull",
     "MainstayIntegrationBacklogNearlyFull",
     "MainstayIntegrationFails",
@@ -142,6 +143,7 @@ def test_alerts_fire_from_real_faults_and_not_on_a_healthy_cluster(cluster, prom
     fill_disk(cluster.data / "n2", 1.2 * admin.number_of(cluster.nodes[2], "mainstay_disk_needed_bytes"))
     expected = {
         ("MainstayIntegrationBacklogNearlyFull", "mainstay", "archive"),
+        ("MainstayBacklogFills", "mainstay", "archive"),
         ("MainstayIntegrationFails", "mainstay", "archive"),
         ("MainstayCertificateEnds", "mainstay", "n0"),
         ("MainstayDiskNearlyFull", "mainstay", "n2"),

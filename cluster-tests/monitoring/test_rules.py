@@ -65,6 +65,7 @@ DROPPED = 'messages_dropped_total{{reason="{}"}}'.format
 REFUSALS = 'peer_refusals_total{{reason="{}"}}'.format
 EVICTED = 'stream_evicted_total{name="history",resource="plant"}'
 RETENTION = 'stream_reader_retention_percent{name="history",resource="plant",login="alice",reader="billing"}'
+TIME_LEFT = 'backlog_time_left_seconds{kind="integration",name="archive",resource="plant"}'
 OVERLOADED = 'overloaded{cause="apply"}'
 FSYNC = 'wal_fsync_duration_seconds_bucket{{le="{}"}}'.format
 ACK = 'publish_ack_duration_seconds_bucket{{le="{}"}}'.format
@@ -246,6 +247,14 @@ CASES = {
     "IntegrationStalled": [
         Case("paused", {'stalled_integrations{cause="paused"}': 1}, [{"cause": "paused"}]),
         Case("resumed", {'stalled_integrations{cause="paused"}': change(1, 19, 0)}, []),
+    ],
+    "BacklogFills": [
+        Case("three hours", {TIME_LEFT: 10_800}, [{"kind": "integration", "name": "archive", "resource": "plant"}]),
+        Case("two days", {TIME_LEFT: 2 * DAY}, []),
+    ],
+    "BacklogFull": [
+        Case("full", {TIME_LEFT: 0}, [{"kind": "integration", "name": "archive", "resource": "plant"}]),
+        Case("its consumer keeps up", {TIME_LEFT: 365 * DAY}, []),
     ],
     "SpoolsOverflow": [
         Case("drops", {DROPPED("spool_full"): {"n1": change(7, 18, 9)}}, [{}]),

@@ -268,11 +268,11 @@ config:
     space_sessions: 1000000
     # -- Maximum size in bytes of all queues of a registry or broker
     space_queue_bytes: 1073741824
-    # -- Maximum size in bytes of the backlog of one shared subscription group (default: 1073741824)
+    # -- Maximum size in bytes of the backlog of one group or integration, or of a stream (default: follows `persistence.size`)
     spool_bytes: null
-    # -- Maximum size in bytes of the backlogs of all groups of a registry or broker (default: 2147483648)
+    # -- Maximum size in bytes of the backlogs and streams of a registry or broker (default: follows `persistence.size`)
     space_spool_bytes: null
-    # -- Maximum size in bytes of the backlogs of all groups. Each node stores them, so raise `persistence.size` with it (default: 4294967296)
+    # -- Maximum size in bytes of all backlogs and streams, which each node stores (default: half of what its volume can spare)
     cluster_spool_bytes: null
     # -- Bytes of queued messages kept in memory, at least 1 MiB; the rest is read from disk on delivery
     queue_memory_bytes: 67108864

@@ -77,7 +77,7 @@ pub struct Options {
     pub requires_key_proof: bool,
     /// Aliases of a device at most.
     pub device_aliases: usize,
-    /// `limits.spool_bytes`, the largest backlog limit that an integration can get.
+    /// `limits.spool_bytes`, the largest limit that an integration or stream can get; `u64::MAX` if it is not set.
     pub spool_bytes: u64,
     /// Our own address as clients know it (`host:port`), if it is configured.
     pub advertised: Option<String>,

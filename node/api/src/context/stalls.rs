@@ -122,6 +122,11 @@ pub(crate) fn remedy(
             "repair the target or skip the blocking message; its status has the error",
             "status",
         ),
+        StallCause::NoConnection => (
+            "its database has no stream connection",
+            "add one, or delete the export",
+            "",
+        ),
         StallCause::DeadLettersFull => (
             "its dead letters are full",
             "replay or purge them",
@@ -130,6 +135,9 @@ pub(crate) fn remedy(
     };
     let command = match (integration, state.groups().get(spool)) {
         _ if cause == StallCause::DamagedFile => "mainstay cluster skip-damaged".to_owned(),
+        _ if cause == StallCause::NoConnection => {
+            "mainstay integration connection set --help".to_owned()
+        }
         (Some(integration), _) => commands.integration(verb, integration),
         (None, Some(group)) => commands.in_space("group list", group.space),
         (None, None) => "mainstay status".to_owned(),

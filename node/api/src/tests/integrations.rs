@@ -39,7 +39,7 @@ async fn an_integration_is_created_with_its_defaults_paused_and_deleted() {
     assert_eq!(created["brokerId"], BROKER);
     assert_eq!(
         created["delivery"],
-        json!({"batchSize": "1", "batchCutoff": "1s", "backlogBytes": "1073741824", "fullBacklog": "DROP_OLDEST"})
+        json!({"batchSize": "1", "batchCutoff": "1s", "backlogBytes": "1073741824", "fullBacklog": "HOLD_PUBLISHERS"})
     );
     for (verb, is_paused) in [("pause", true), ("pause", true), ("resume", false)] {
         let after = admin

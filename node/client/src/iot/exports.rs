@@ -1,7 +1,5 @@
 //! The group `yds-export` of registries.
 
-use std::io::{self, Write};
-
 use prost_reflect::DynamicMessage;
 
 use super::{
@@ -24,7 +22,7 @@ const COLUMNS: &[Column] = &[
 /// The group's commands.
 #[derive(Debug, clap::Subcommand)]
 pub enum Exports {
-    /// Add an export (at most one per registry); it delivers once its database has a connection.
+    /// Add an export (at most one per registry); it collects messages until its database has a connection.
     Add {
         #[command(flatten)]
         registry: InRegistry,
@@ -97,11 +95,6 @@ pub(super) async fn run(session: &Session<'_>, command: &Exports) -> Result<(), 
             session
                 .change(service, "AddDataStreamExport", request, waiting.no_wait)
                 .await?;
-            // Standard error may be closed.
-            let _ = writeln!(
-                io::stderr(),
-                "note: the export delivers only while its database has a connection; see `mainstay integration connection`"
-            );
             Ok(())
         }
         Exports::List { registry, limit } => {

@@ -36,6 +36,8 @@ pub enum StallCause {
     DeadLettersFull,
     /// A data group that stores some of its records has no quorum.
     DataGroupUnavailable,
+    /// The database of an export has no stream connection.
+    NoConnection,
 }
 
 impl StallCause {
@@ -49,6 +51,7 @@ impl StallCause {
         Failing => "failing",
         DeadLettersFull => "dead_letters_full",
         DataGroupUnavailable => "data_group_unavailable",
+        NoConnection => "no_connection",
     }
 }
 
@@ -197,7 +200,9 @@ fn integration_cause(
     integration: &Integration,
     status: &IntegrationStatus,
 ) -> StallCause {
-    if integration.is_paused {
+    if integration.lacks_connection() {
+        StallCause::NoConnection
+    } else if integration.is_paused {
         StallCause::Paused
     } else if state.are_dead_letters_full(integration.spool) {
         StallCause::DeadLettersFull

@@ -463,18 +463,17 @@ pub struct Limits {
     pub device_sessions: u32,
     /// Maximum total size of the queues in one space, at least `limits.session_queue_bytes`. Default: 1,073,741,824.
     pub space_queue_bytes: u64,
-    /// Maximum size of the [spool](../operate/spool.md#limits) that holds the backlog of one shared subscription group. A full spool drops
-    /// its oldest messages, or holds publishers. The largest value among the nodes applies. Also the most that a stream may keep.
-    /// Default: 1,073,741,824.
+    /// Maximum size of one [spool](../operate/spool.md#limits): the backlog of a group or integration, or a stream. The largest
+    /// value among the nodes applies. Default: three quarters of the disk's share.
     #[schemars(range(min = LEAST_SPOOL))]
-    pub spool_bytes: u64,
-    /// Maximum total size of the spools in one space, with its streams; enforced like `limits.spool_bytes`. Default: 2,147,483,648.
+    pub spool_bytes: Option<u64>,
+    /// Maximum total size of the spools in one space; enforced like `limits.spool_bytes`. Default: the disk's share.
     #[schemars(range(min = LEAST_SPOOL))]
-    pub space_spool_bytes: u64,
-    /// Maximum total size of all spools, which every node stores on its disk; enforced like `limits.spool_bytes`. Default:
-    /// 4,294,967,296.
+    pub space_spool_bytes: Option<u64>,
+    /// Maximum total size of all spools, which every node stores on its disk; enforced like `limits.spool_bytes`. Default: the disk's
+    /// share, which is half of what the smallest disk can spare.
     #[schemars(range(min = LEAST_SPOOL))]
-    pub cluster_spool_bytes: u64,
+    pub cluster_spool_bytes: Option<u64>,
     /// Maximum total size of the retained messages in one space, including their topics and the values of permanent topics. A
     /// message that would exceed it is not retained: the publisher is disconnected (`quota`), the API returns
     /// `RESOURCE_EXHAUSTED`, and a QoS 0 message is dropped. Existing messages stay, and can be cleared or replaced by ones that
@@ -553,9 +552,9 @@ impl Default for Limits {
             space_sessions: 1_000_000,
             device_sessions: 1_000,
             space_queue_bytes: 1024 * 1024 * 1024,
-            spool_bytes: 1024 * 1024 * 1024,
-            space_spool_bytes: 2 * 1024 * 1024 * 1024,
-            cluster_spool_bytes: 4 * 1024 * 1024 * 1024,
+            spool_bytes: None,
+            space_spool_bytes: None,
+            cluster_spool_bytes: None,
             space_retained_bytes: 1024 * 1024 * 1024,
             space_retained_topics: 4_000_000,
             queue_memory_bytes: 64 * 1024 * 1024,

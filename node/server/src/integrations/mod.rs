@@ -2,6 +2,7 @@
 //!
 //! The core's [`mainstay_core::forwarding::Forwarder`] decides what is sent, and `mainstay_targets` has the sockets.
 
+pub mod forecast_metrics;
 pub mod metrics;
 pub mod stream_metrics;
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fmt::Write};
 
 use mainstay_core::{
     ids::NodeId,
-    state::{replica::Replica, spools::SpoolBacklog, streams::Stream},
+    state::{replica::Replica, streams::Stream},
     time::ClusterTime,
 };
 
@@ -16,7 +16,7 @@ pub struct StreamMetric {
     pub name: &'static str,
     pub kind: &'static str,
     pub help: &'static str,
-    value: fn(&Stream, SpoolBacklog, ClusterTime) -> u64,
+    value: fn(&Replica, &Stream, ClusterTime) -> u64,
 }
 
 pub const PER_STREAM: [StreamMetric; 5] = [
@@ -24,31 +24,34 @@ pub const PER_STREAM: [StreamMetric; 5] = [
         name: "mainstay_stream_messages",
         kind: "gauge",
         help: "Messages that a stream keeps",
-        value: |_, kept, _| kept.messages,
+        value: |state, stream, _| state.backlog(stream.spool).messages,
     },
     StreamMetric {
         name: "mainstay_stream_bytes",
         kind: "gauge",
         help: "Size of a stream",
-        value: |_, kept, _| kept.bytes,
+        value: |state, stream, _| state.backlog(stream.spool).bytes,
     },
     StreamMetric {
         name: "mainstay_stream_limit_bytes",
         kind: "gauge",
         help: "Size at which a stream drops its oldest messages",
-        value: |stream, _, _| stream.settings.max_bytes,
+        value: |state, stream, _| state.stream_limit(stream),
     },
     StreamMetric {
         name: "mainstay_stream_age_seconds",
         kind: "gauge",
         help: "Age of the oldest message of a stream, by the cluster clock",
-        value: |_, kept, now| kept.oldest.map_or(0, |time| now.since(time).as_secs()),
+        value: |state, stream, now| {
+            let oldest = state.backlog(stream.spool).oldest;
+            oldest.map_or(0, |time| now.since(time).as_secs())
+        },
     },
     StreamMetric {
         name: "mainstay_stream_evicted_total",
         kind: "counter",
         help: "Messages that a stream dropped early at a spool limit of its registry, broker or cluster",
-        value: |stream, _, _| stream.evicted,
+        value: |_, stream, _| stream.evicted,
     },
 ];
 
@@ -82,7 +85,7 @@ pub fn write(state: &Replica, node: NodeId, now: ClusterTime, text: &mut String)
         // Writing to a string does not fail. The name of a stream needs no escaping.
         let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
         for stream in state.streams().iter() {
-            let value = (metric.value)(stream, state.backlog(stream.spool), now);
+            let value = (metric.value)(state, stream, now);
             let (label, resource) = (&stream.name, stream.space.id());
             let _ = writeln!(
                 text,
@@ -127,7 +130,7 @@ fn write_readers(state: &Replica, now: ClusterTime, text: &mut String) {
     }
 }
 
-fn escape(value: &str) -> String {
+pub(super) fn escape(value: &str) -> String {
     value
         .replace('\\', r"\\")
         .replace('"', "\\\"")

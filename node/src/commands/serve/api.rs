@@ -64,7 +64,7 @@ pub(super) async fn services(
         queue_times,
         requires_key_proof: settings.is_some_and(|api| api.require_key_proof),
         device_aliases: config.limits.device_aliases,
-        spool_bytes: config.limits.spool_bytes,
+        spool_bytes: config.limits.spool_bytes.unwrap_or(u64::MAX),
         advertised: settings.and_then(|api| api.advertise.clone()),
         audiences: settings.map_or_else(Vec::new, |api| api.audiences.clone()),
     });

@@ -146,10 +146,11 @@ pub(super) fn space_limits(config: &Config) -> SpaceLimits {
 }
 
 pub(super) fn spool_limits(config: &Config) -> SpoolLimits {
+    let or_unset = |bytes: Option<u64>| bytes.unwrap_or(SpoolLimits::UNSET);
     SpoolLimits {
-        spool_bytes: config.limits.spool_bytes,
-        space_bytes: config.limits.space_spool_bytes,
-        cluster_bytes: config.limits.cluster_spool_bytes,
+        spool_bytes: or_unset(config.limits.spool_bytes),
+        space_bytes: or_unset(config.limits.space_spool_bytes),
+        cluster_bytes: or_unset(config.limits.cluster_spool_bytes),
     }
 }
 
@@ -207,11 +208,11 @@ mod tests {
     }
 
     #[test]
-    fn spool_limits_default_to_those_of_the_core_and_are_set_one_by_one() {
-        assert_eq!(spool_limits(&config("")), SpoolLimits::default());
+    fn spool_limits_are_set_one_by_one() {
         let expected = SpoolLimits {
+            spool_bytes: SpoolLimits::UNSET,
+            space_bytes: SpoolLimits::UNSET,
             cluster_bytes: 1 << 20,
-            ..SpoolLimits::default()
         };
         let small_disk = config("cluster_spool_bytes = 1048576");
         assert_eq!(spool_limits(&small_disk), expected);

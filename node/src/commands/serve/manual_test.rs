@@ -128,6 +128,17 @@ fn rows() -> String {
         };
         all.insert(metric.name.to_owned(), described);
     }
+    let labels =
+        integrations::forecast_metrics::LABELS.map(|label| (label.to_owned(), BTreeSet::new()));
+    let described = Described {
+        kind: "gauge",
+        help: format!(
+            "{}; for the 100 most urgent",
+            integrations::forecast_metrics::HELP
+        ),
+        labels: Some(labels.into()),
+    };
+    all.insert(integrations::forecast_metrics::NAME.to_owned(), described);
     for (name, help) in integrations::stream_metrics::PER_READER {
         let labels = integrations::stream_metrics::READER_LABELS
             .map(|label| (label.to_owned(), BTreeSet::new()));

@@ -441,6 +441,7 @@ impl Start<'_> {
             let (state, now) = (control.state(), control.cluster_time());
             integrations::metrics::write_owned(&state, node, now, &mut text);
             integrations::stream_metrics::write(&state, node, now, &mut text);
+            integrations::forecast_metrics::write(&state, now, &mut text);
             text
         });
         let slots = ConnectionSlots::new(self.files.for_probes());

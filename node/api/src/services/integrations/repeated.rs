@@ -110,6 +110,6 @@ fn effective(
     target: &Target,
     asked: Option<DeliveryPolicy>,
 ) -> Result<DeliveryPolicy, Status> {
-    let settings = settings::with_defaults(target, asked)?;
+    let settings = settings::with_defaults(target, asked, state.level())?;
     Ok(messages::effective_delivery(state, &settings))
 }

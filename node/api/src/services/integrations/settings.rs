@@ -22,13 +22,16 @@ use mainstay_proto::mainstay::v1::{
 use mainstay_targets::{InvalidTarget, SinkContext, secrets, transform};
 use tonic::Status;
 
-use crate::{context::to_proto::quoted, services::integrations::messages};
+use crate::{
+    context::to_proto::{quoted, signed},
+    services::integrations::messages,
+};
 
 const BATCH_CUTOFF: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(60);
 const RETRY_INTERVAL: RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_secs(3_600);
 /// As for `limits.spool_bytes`.
-pub(in crate::services) const MIN_BACKLOG_BYTES: u64 = 1 << 20;
+const MIN_BACKLOG_BYTES: u64 = 1 << 20;
 
 /// What depends on who sets the target, and on which node.
 #[derive(Debug)]
@@ -122,16 +125,13 @@ impl SettingsRules {
             let subject = format!("target.{field}: a secret reference needs");
             require_level(self.level, FeatureLevel::RELEASE_0_4, &subject)?;
         }
-        let settings = with_defaults(target, asked)?;
-        let allowed = MIN_BACKLOG_BYTES..=self.max_backlog_bytes;
-        if let Some(bytes) = settings
-            .backlog_bytes
-            .filter(|bytes| !allowed.contains(bytes))
-        {
-            return Err(Status::invalid_argument(format!(
-                "delivery.backlog_bytes: expected {MIN_BACKLOG_BYTES} (1 MiB) to {} (limits.spool_bytes), found {bytes}",
-                self.max_backlog_bytes
-            )));
+        let settings = with_defaults(target, asked, self.level)?;
+        if let Some(bytes) = settings.backlog_bytes {
+            check_size(
+                "delivery.backlog_bytes",
+                signed(bytes),
+                self.max_backlog_bytes,
+            )?;
         }
         Ok(IntegrationSettings {
             is_trusted: self.is_trusted,
@@ -205,6 +205,7 @@ pub(super) fn unsaved(
 pub(super) fn with_defaults(
     target: &Target,
     asked: Option<DeliveryPolicy>,
+    level: FeatureLevel,
 ) -> Result<IntegrationSettings, Status> {
     let (asked, defaults) = (
         asked.unwrap_or_default(),
@@ -221,11 +222,28 @@ pub(super) fn with_defaults(
             .ok()
             .filter(|bytes| *bytes > 0),
         at_limit: match asked.full_backlog() {
-            FullBacklog::Unspecified | FullBacklog::DropOldest => AtLimit::DropOldest,
+            // Finalizing the upgrade switches the integrations that exist by then.
+            FullBacklog::Unspecified => AtLimit::new(level >= FeatureLevel::RELEASE_0_7),
+            FullBacklog::DropOldest => AtLimit::DropOldest,
             FullBacklog::HoldPublishers => AtLimit::HoldPublishers,
         },
         ..IntegrationSettings::new("", Vec::new(), mainstay_targets::encode(target))
     })
+}
+
+/// Checks the own limit of an integration or stream. `most` is the setting `limits.spool_bytes`, or `u64::MAX`.
+pub(in crate::services) fn check_size(field: &str, bytes: i64, most: u64) -> Result<u64, Status> {
+    let size = u64::try_from(bytes).ok();
+    size.filter(|size| (MIN_BACKLOG_BYTES..=most).contains(size))
+        .ok_or_else(|| {
+            let range = match most {
+                u64::MAX => "or more".to_owned(),
+                most => format!("to {most} (limits.spool_bytes)"),
+            };
+            Status::invalid_argument(format!(
+                "{field}: expected {MIN_BACKLOG_BYTES} (1 MiB) {range}, found {bytes}"
+            ))
+        })
 }
 
 /// Responses show certificates, and a PEM file often has the key too.

@@ -65,9 +65,16 @@ pub(super) async fn update(
     let plan = |state: &Replica| {
         let (stored, folder) = find(caller, state, Action::Change, &asked.space_id, &asked.name)?;
         let now = context.cluster().cluster_time();
-        let merged = merge(asked, &describe(state, stored, now))?;
+        let max_bytes = settings::own_max_bytes(&stored.settings);
+        let merged = merge(
+            asked,
+            &v1::Stream {
+                max_bytes,
+                ..describe(state, stored, now)
+            },
+        )?;
         // A limit that was allowed before `limits.spool_bytes` was lowered must not block other changes.
-        let limit = context.options().spool_bytes.max(stored.settings.max_bytes);
+        let limit = context.options().spool_bytes.max(max_bytes.unsigned_abs());
         let updated = Stream {
             settings: settings::read(stored.space, &merged, limit)?,
             ..Stream::clone(stored)

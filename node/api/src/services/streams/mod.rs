@@ -173,7 +173,10 @@ fn describe(state: &Replica, stream: &Stream, now: ClusterTime) -> v1::Stream {
         created_at: Some(to_proto::time(stream.created_at)),
         mqtt_topics: filters.map(|one| one.as_str().to_owned()).collect(),
         max_age: settings.max_age().try_into().ok(),
-        max_bytes: signed(settings.max_bytes),
+        max_bytes: match settings::own_max_bytes(settings) {
+            0 => signed(state.stream_limit(stream)),
+            own => own,
+        },
         messages: signed(backlog.messages),
         bytes: signed(backlog.bytes),
         first_offset: signed(records.map_or(0, |one| one.next_pending(0))),

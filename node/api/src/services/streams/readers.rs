@@ -80,6 +80,7 @@ pub(super) async fn set(
         let lag = position.lag(
             &stream,
             &*messages::partition(state, &stream)?,
+            state.stream_limit(&stream),
             context.cluster().cluster_time(),
         );
         let response = to_proto::any(&describe(state, &key, &position, lag));

@@ -10,12 +10,11 @@ use mainstay_core::{
 use mainstay_proto::mainstay::v1::CreateStreamRequest;
 use tonic::Status;
 
-use crate::services::integrations::settings::{MIN_BACKLOG_BYTES, filters, require_level};
+use crate::services::integrations::settings::{check_size, filters, require_level};
 
 const DAY_SECS: u32 = 86_400;
 const DEFAULT_AGE_SECS: u32 = 7 * DAY_SECS;
 const MAX_AGE_SECS: u32 = 3_650 * DAY_SECS;
-const DEFAULT_BYTES: u64 = 256 << 20;
 
 /// Refuses while a node of an earlier release may be in the cluster.
 pub(in crate::services) fn check_level(state: &Replica) -> Result<(), Status> {
@@ -45,15 +44,8 @@ pub(in crate::services) fn read(
             })?,
     };
     let max_bytes = match asked.max_bytes {
-        0 => DEFAULT_BYTES.min(spool_bytes),
-        bytes => u64::try_from(bytes)
-            .ok()
-            .filter(|bytes| (MIN_BACKLOG_BYTES..=spool_bytes).contains(bytes))
-            .ok_or_else(|| {
-                Status::invalid_argument(format!(
-                    "max_bytes: expected {MIN_BACKLOG_BYTES} (1 MiB) to {spool_bytes} (limits.spool_bytes), found {bytes}"
-                ))
-            })?,
+        0 => StreamSettings::UNLIMITED,
+        bytes => check_size("max_bytes", bytes, spool_bytes)?,
     };
     Ok(StreamSettings {
         description: asked.description.as_str().into(),
@@ -61,4 +53,12 @@ pub(in crate::services) fn read(
         max_age_secs,
         max_bytes,
     })
+}
+
+/// The limit that a stream has of its own, as a request gives it: 0 without one.
+pub(in crate::services) fn own_max_bytes(settings: &StreamSettings) -> i64 {
+    match settings.max_bytes {
+        StreamSettings::UNLIMITED => 0,
+        bytes => crate::context::to_proto::signed(bytes),
+    }
 }

@@ -41,10 +41,10 @@ pub(super) struct DeliveryFlags {
     /// Time between two attempts, 100ms to 1h (default: exponential backoff up to 30s).
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     retry_interval: Option<Duration>,
-    /// Limit of the backlog, and of the dead letters, from 1MiB (default: the cluster's limits.spool_bytes).
+    /// Limit of the backlog, and of the dead letters, from 1MiB (default: what the disks can spare).
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     backlog_limit: Option<i64>,
-    /// At the limit, drop the oldest messages or hold the publishers (default: drop).
+    /// At the limit, hold the publishers or drop the oldest messages (default: hold).
     #[arg(long, value_name = "ACTION", value_enum)]
     full_backlog: Option<FullBacklog>,
 }
@@ -94,7 +94,7 @@ fn parse_attempts(text: &str) -> Result<u32, &'static str> {
 }
 
 /// The API reads 0 as the default limit.
-pub(in crate::iot) fn parse_size(text: &str) -> Result<i64, &'static str> {
+fn parse_size(text: &str) -> Result<i64, &'static str> {
     let bytes = size::parse(text).and_then(|bytes| bytes.try_into().ok());
     let bytes = bytes.filter(|bytes| *bytes > 0);
     bytes.ok_or("expected a size such as 100MiB or 2GB")

@@ -16,7 +16,6 @@ mod target_kind;
 mod transform;
 mod tree;
 
-pub(super) use flags::parse_size;
 pub(super) use show::describe_replay;
 pub use tree::IntegrationCommand;
 pub(super) use tree::run;

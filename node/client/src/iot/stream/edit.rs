@@ -10,7 +10,7 @@ use super::{STREAMS, selector::WhichStream};
 use crate::{
     api::Dynamic,
     duration,
-    iot::{Error, args::AsyncFlag, fields, integration::parse_size, session::Session},
+    iot::{Error, args::AsyncFlag, fields, session::Session},
     size,
 };
 
@@ -24,8 +24,8 @@ pub struct Edit {
     /// How long messages are kept, 1s to 3650d (default for a new stream: 7d).
     #[arg(long, value_name = "DURATION", value_parser = parse_age)]
     max_age: Option<Duration>,
-    /// Size above which the oldest messages are dropped, 1MiB to limits.spool_bytes (default for a new stream: 256MiB).
-    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    /// Size above which the oldest messages are dropped, from 1MiB; 0 for what the disks can spare, which is the default.
+    #[arg(long, value_name = "SIZE", value_parser = parse_max_bytes)]
     max_bytes: Option<i64>,
     /// Description.
     #[arg(long)]
@@ -82,6 +82,11 @@ fn describe(stream: &Stream) -> String {
         duration::text(age.unwrap_or_default()),
         size::text(stream.max_bytes as f64),
     )
+}
+
+fn parse_max_bytes(text: &str) -> Result<i64, &'static str> {
+    let bytes = size::parse(text).and_then(|bytes| bytes.try_into().ok());
+    bytes.ok_or("expected a size such as 100MiB or 2GB")
 }
 
 fn parse_age(text: &str) -> Result<Duration, &'static str> {

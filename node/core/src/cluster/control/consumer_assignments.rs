@@ -2,7 +2,7 @@
 //!
 //! Part of a running incarnation. A consumer is told once, after the last of the entries that are being applied.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use imbl::ordset::DiffItem;
 
@@ -19,9 +19,12 @@ use crate::{
         data_groups::{Relayed, SwitchRole},
         groups::Group,
         replica::{Command, FeatureLevel, Lane},
-        spools::{Generation, HeldPartitions, Partition, PartitionId, SpoolId},
+        spools::{Generation, HeldPartitions, Partition, PartitionId, SpoolId, SpoolLimits},
     },
+    time::Moment,
 };
+
+const DISK_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct ConsumerAssignments {
@@ -34,7 +37,8 @@ pub(super) struct ConsumerAssignments {
     dispatched: BTreeSet<PartitionId>,
     /// As the forwarders know them.
     held: HeldPartitions,
-    has_proposed_limits: bool,
+    proposed_limits: Option<SpoolLimits>,
+    next_disk_check: Moment,
     pub(super) streams: StreamWatches,
 }
 
@@ -135,7 +139,9 @@ impl ConsumerAssignments {
                 false => own_records(context, own, partition),
             };
             let assignment = match (
-                integrations.of_spool(spool),
+                integrations
+                    .of_spool(spool)
+                    .filter(|one| !one.lacks_connection()),
                 integrations.status(spool),
                 backlog,
             ) {
@@ -182,19 +188,47 @@ impl ConsumerAssignments {
 
     /// Not before the first group or integration, which also shows that all nodes know the command.
     pub(super) fn propose_limits(&mut self, context: &mut Context<'_>) {
-        if self.has_proposed_limits
+        let (node, mut limits) = (context.config.node, context.config.spool_limits);
+        if context.state.level() >= FeatureLevel::RELEASE_0_7 {
+            self.propose_disk_share(context);
+        } else {
+            limits = limits.or(SpoolLimits::default());
+        }
+        if self.proposed_limits == Some(limits)
             || context.state.groups().is_empty() && context.state.integrations().routes().is_empty()
         {
             return;
         }
-        let (node, limits) = (context.config.node, context.config.spool_limits);
         let command = Command::LimitSpools { node, limits };
         // If too many commands wait, it is tried again after the next input.
-        self.has_proposed_limits = context.state.spools().limits_of(node) == Some(limits)
+        let is_proposed = context.state.spools().limits_of(node) == Some(limits)
             || context
                 .proposer
                 .submit(Lane::Work, command, ReplyTarget::Nobody)
                 .is_ok();
+        self.proposed_limits = is_proposed.then_some(limits);
+    }
+
+    fn propose_disk_share(&mut self, context: &mut Context<'_>) {
+        let Some(share) = context
+            .disk_share
+            .filter(|_| context.now >= self.next_disk_check)
+        else {
+            return;
+        };
+        self.next_disk_check = context.now + DISK_CHECK_PERIOD;
+        let (node, stored) = (context.config.node, context.state.largest_log_bytes());
+        if context
+            .state
+            .spools()
+            .is_disk_share_due(node, share, stored)
+        {
+            let command = Command::ReportDisk { node, share };
+            // The next check repeats a report that was refused.
+            let _full = context
+                .proposer
+                .submit(Lane::Work, command, ReplyTarget::Nobody);
+        }
     }
 }
 

@@ -40,6 +40,8 @@ pub(super) struct Context<'a> {
     pub(super) disks_full: bool,
     /// The cause of that is memory. Otherwise a data group with room still takes records.
     pub(super) memory_full: bool,
+    /// The bytes of this node's disk that the spools of one log may take, once it was measured.
+    pub(super) disk_share: Option<u64>,
     /// The state after the last applied entry.
     pub(super) state: &'a Replica,
     pub(super) stores: &'a mut Stores,

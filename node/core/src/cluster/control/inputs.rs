@@ -377,6 +377,11 @@ impl Control {
         self.memory_full = full;
     }
 
+    /// The bytes of this node's disk that the spools of one log may take.
+    pub fn handle_disk_share(&mut self, bytes: u64) {
+        self.disk_share = Some(bytes);
+    }
+
     pub fn handle_tick(&mut self, now: Moment) {
         self.check_lease(now);
         self.grantor.handle_applied(now, self.state.applied());

@@ -177,6 +177,7 @@ pub struct Control {
     wall_clock: WallClock,
     /// As [`Context`] has it.
     disks_full: bool,
+    disk_share: Option<u64>,
     memory_full: bool,
     bug: InjectedBug<ControlBug>,
 }
@@ -214,6 +215,7 @@ impl Control {
             wall: WallTime::default(),
             wall_clock: WallClock::default(),
             disks_full: false,
+            disk_share: None,
             memory_full: false,
             bug: InjectedBug::default(),
             config,
@@ -407,6 +409,7 @@ impl Control {
             wall: self.wall,
             wall_clock: self.wall_clock,
             disks_full: self.disks_full || self.memory_full,
+            disk_share: self.disk_share,
             memory_full: self.memory_full,
             config: &self.config,
             state: &self.state,

@@ -51,6 +51,7 @@ pub(super) fn of(command: &Command) -> usize {
             | Command::RecordFollower(_)
             | Command::LimitSessions(_)
             | Command::LimitSpools { .. }
+            | Command::ReportDisk { .. }
             | Command::SkipChunk(_)
             | Command::RemoveMember { .. }
             | Command::ForgetNode { .. } => 0,

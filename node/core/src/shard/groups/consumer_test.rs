@@ -57,7 +57,7 @@ impl Rig {
             spool_bytes: 8 * 1024,
             ..SpoolLimits::default()
         };
-        spools.set_limits(NodeId(1), Some(limits));
+        spools.set_limits(NodeId(1), Some(limits), 0);
         let mut rig = Self {
             groups,
             spools,

@@ -163,6 +163,11 @@ impl Catalog {
         own.map(|(_, id)| *id).collect()
     }
 
+    /// The registries of all folders that have an export.
+    pub(crate) fn all_exporting(&self) -> Vec<ResourceId> {
+        self.exporting.iter().map(|(_, id)| *id).collect()
+    }
+
     /// Folders that have a registry or broker, registries' first; a folder that has both comes twice.
     pub fn folders(&self) -> impl Iterator<Item = &FolderId> {
         let mut last: Option<&ResourceParent> = None;

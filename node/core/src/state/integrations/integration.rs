@@ -68,6 +68,11 @@ pub struct StreamConnection {
 }
 
 impl Integration {
+    /// Whether it runs an export whose database has no stream connection, and so only collects.
+    pub fn lacks_connection(&self) -> bool {
+        self.stream.is_some() && self.settings.target.is_empty()
+    }
+
     /// Whether it takes the messages of a canonical topic.
     pub fn takes(&self, topic: &str) -> bool {
         let mut filters = self.settings.filters.iter();
@@ -110,6 +115,10 @@ impl IntegrationSettings {
 }
 
 impl EncodedTarget {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Whether it is an MQTT bridge: field 4 of the `oneof` that is all of a `Target`.
     pub fn is_bridge(&self) -> bool {
         self.0.first() == Some(&(4 << 3 | 2))

@@ -65,6 +65,44 @@ impl Replica {
         remote.fold(self.spools.backlog(), SpoolBacklog::plus)
     }
 
+    /// The bytes of the spools in the log that has the most. Each log has the limits to itself.
+    pub(crate) fn largest_log_bytes(&self) -> u64 {
+        let groups = self.data_groups.iter();
+        let remote = groups.map(|group| self.data_groups.reported_bytes(group.number, None));
+        remote.fold(
+            self.spools.sealed_bytes() + self.spools.open_bytes(),
+            u64::max,
+        )
+    }
+
+    /// The size at which a stream drops its oldest messages.
+    pub fn stream_limit(&self, stream: &Stream) -> u64 {
+        let limits = self.spools.limits();
+        limits.spool_bytes.min(stream.settings.max_bytes)
+    }
+
+    /// Whether a partition of a spool has seven eighths of what its limits allow. One that drops whole chunks is never quite full.
+    pub(crate) fn is_nearly_full(&self, spool: SpoolId) -> bool {
+        self.partitions_of(spool).any(|id| {
+            let bytes = self.partition_backlog(id).map_or(0, |one| one.bytes);
+            bytes / 7 > self.room(id)
+        })
+    }
+
+    fn room(&self, id: PartitionId) -> u64 {
+        let Some(remote) = self.data_groups.partition(id) else {
+            return self.spools.room(id);
+        };
+        let (limits, own) = (self.spools.limits(), remote.policy.max_bytes);
+        let others = |space| self.data_groups.reported_bytes(id.number, space);
+        let own = limits.spool_bytes.min(own.unwrap_or(u64::MAX));
+        let shared = (limits
+            .space_bytes
+            .saturating_sub(others(Some(remote.policy.space))))
+        .min(limits.cluster_bytes.saturating_sub(others(None)));
+        (own.saturating_sub(remote.status.backlog.bytes)).min(shared.max(limits.chunk_bytes()))
+    }
+
     pub fn stream_messages(&self) -> u64 {
         let streams = self.streams.iter();
         streams.map(|one| self.backlog(one.spool).messages).sum()
@@ -85,10 +123,14 @@ impl Replica {
         };
         let mut all = Vec::from_iter(&positions);
         all.sort_by_key(|(_, position)| position.offset);
-        let behind = all.into_iter().take(most);
-        Vec::from_iter(
-            behind.map(|(key, one)| (key.clone(), one.clone(), one.lag(stream, records, now))),
-        )
+        let (behind, limit) = (all.into_iter().take(most), self.stream_limit(stream));
+        Vec::from_iter(behind.map(|(key, one)| {
+            (
+                key.clone(),
+                one.clone(),
+                one.lag(stream, records, limit, now),
+            )
+        }))
     }
 
     /// Of shared subscriptions alone, in one space or in all.

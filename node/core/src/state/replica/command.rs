@@ -258,6 +258,11 @@ pub enum Command {
         #[serde(deserialize_with = "inner_command")]
         command: Box<Self>,
     },
+    /// The bytes of a node's disk that the spools of one log may take.
+    ReportDisk {
+        node: NodeId,
+        share: u64,
+    },
 }
 
 /// Refuses a second level of [`Command::WithToken`], so that no input can exhaust the stack.

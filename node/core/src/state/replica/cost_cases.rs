@@ -294,6 +294,10 @@ fn groups_and_spools() -> Cases<Command> {
             node: NODE,
             limits: SpoolLimits::default(),
         }),
+        ("report a disk", |_| Command::ReportDisk {
+            node: NODE,
+            share: 1 << 30,
+        }),
         ("report forwarding", |c| Command::Forwarded(c.forwarded())),
         ("report forwarding of a partition", |c| {
             Command::ForwardedFrom(c.partition(c.backlog()), c.forwarded(), 1)

@@ -14,6 +14,7 @@ mod delayed_wills;
 mod effect;
 mod encode;
 mod fan_out;
+mod forecast;
 mod format;
 mod former_owners;
 mod hash;
@@ -106,6 +107,7 @@ pub use command::{
 };
 pub use decode_error::Error;
 pub use effect::{AppliedEntry, Delivery, Effect, Outcome, Refusal};
+pub use forecast::Forecast;
 pub use hash::StateHash;
 pub use level::FeatureLevel;
 pub use nodes::{Departure, NodeInfo};

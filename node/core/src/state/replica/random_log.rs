@@ -447,6 +447,12 @@ impl PlanResult {
                 partition: partition(spool),
                 done: done.clone(),
             },
+            GroupUpdate::Limit { who, spool_bytes } if spool_bytes % 4 == 3 => {
+                Command::ReportDisk {
+                    node: self.node(who),
+                    share: spool_bytes,
+                }
+            }
             GroupUpdate::Limit { who, spool_bytes } => Command::LimitSpools {
                 node: self.node(who),
                 limits: SpoolLimits {

@@ -113,7 +113,7 @@ mod tests {
                 let limits = SpoolLimits { spool_bytes: 2 * bytes, space_bytes: 3 * bytes, cluster_bytes: 4 * bytes };
                 let block = Block { data: vec![0; bytes as usize].into(), records: 1, time: ClusterTime(0) };
                 match action {
-                    0 => spools.set_limits(NodeId(1), Some(limits)),
+                    0 => spools.set_limits(NodeId(1), Some(limits), 0),
                     1 => _ = spools.remove(id),
                     2 => {
                         let first = spools.partition(id).unwrap().next_pending(0);

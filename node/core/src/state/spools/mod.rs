@@ -10,6 +10,7 @@ mod eviction;
 mod generation;
 mod held;
 mod limits;
+mod node_limits;
 mod offset_set;
 mod partition;
 mod piece_index;

@@ -34,6 +34,9 @@ enum Kind {
     Block(PartitionId, Block),
     /// From feature level 9 on.
     StreamChunk(ChunkInfo, Option<Bytes>, ChunkTimes),
+    /// From feature level 11 on, as the next one.
+    DiskShare(NodeId, u64),
+    DiskLimits(SpoolLimits),
 }
 
 pub(in crate::state) type ReadChunk = fn(&Chunk) -> Result<bytes::Bytes, ChunkReadError>;
@@ -46,6 +49,9 @@ impl Spools {
     ) -> impl Iterator<Item = Result<Record, ChunkReadError>> {
         let limits = self.limits.iter();
         let limits = limits.map(|(node, limits)| Ok(Kind::Limits(*node, *limits)));
+        let shares = self.disk_shares.iter();
+        let shares = shares.map(|(node, share)| Kind::DiskShare(*node, *share));
+        let limits = limits.chain(shares.chain(self.disk_limits.map(Kind::DiskLimits)).map(Ok));
         let partitions = self.partitions.iter();
         let partitions = partitions.flat_map(move |(id, (space, partition))| {
             let first_block = partition.blocks.get_min();
@@ -81,6 +87,8 @@ impl Spools {
             Kind::Limits(node, limits) => {
                 self.limits.insert(node, limits);
             }
+            Kind::DiskShare(node, share) => _ = self.disk_shares.insert(node, share),
+            Kind::DiskLimits(limits) => self.disk_limits = Some(limits),
             Kind::Partition {
                 id,
                 space,

@@ -31,6 +31,9 @@ pub struct Spools {
     pub(super) retention: Deadlines<SpoolId>,
     /// The settings of each node.
     pub(super) limits: OrdMap<NodeId, SpoolLimits>,
+    /// The bytes that each node's disk can spare, and the limits that follow from them; see `node_limits.rs`.
+    pub(super) disk_shares: OrdMap<NodeId, u64>,
+    pub(super) disk_limits: Option<SpoolLimits>,
     spaces: OrdMap<SpaceId, u64>,
     /// How many partitions come from each log. There are several only after a restore or a recovery of data groups.
     origins: OrdMap<u64, u64>,
@@ -123,35 +126,6 @@ impl Spools {
         SpoolBacklog::of(own.map(|(_, (_, partition))| partition))
     }
 
-    /// The largest limits that any node has, so that one node with wrong settings drops no backlog.
-    pub fn limits(&self) -> SpoolLimits {
-        let largest = self.limits.values().copied().reduce(SpoolLimits::largest);
-        largest.unwrap_or_default()
-    }
-
-    pub(crate) fn limits_of(&self, node: NodeId) -> Option<SpoolLimits> {
-        self.limits.get(&node).copied()
-    }
-
-    /// `None` forgets the node.
-    pub(crate) fn set_limits(&mut self, node: NodeId, limits: Option<SpoolLimits>) {
-        let before = self.limits();
-        match limits {
-            Some(limits) => self.limits.insert(node, limits),
-            None => self.limits.remove(&node),
-        };
-        if self.limits() != before {
-            self.review_all_held();
-            let streams = self
-                .partitions
-                .range(SpoolId::of_integration(0).to_stream().partition()..);
-            for (id, _) in streams {
-                self.retention.set(id.spool, ClusterTime(0));
-            }
-        }
-        self.release_held();
-    }
-
     pub(crate) fn create(&mut self, id: PartitionId, space: SpaceId) {
         self.insert(id, space, Partition::new(id));
     }
@@ -242,13 +216,18 @@ impl Spools {
     }
 
     /// Each data group had the shared limits to itself, so partitions that come from one bring its limits along.
-    pub(super) fn enforced_limits(&self) -> SpoolLimits {
-        let (limits, logs) = (self.limits(), self.origins.len().max(1) as u64);
+    pub(in crate::state) fn enforced_limits(&self) -> SpoolLimits {
+        let (limits, logs) = (self.limits(), self.logs());
         SpoolLimits {
             space_bytes: limits.space_bytes.saturating_mul(logs),
             cluster_bytes: limits.cluster_bytes.saturating_mul(logs),
             ..limits
         }
+    }
+
+    /// How many logs the partitions come from.
+    pub(super) fn logs(&self) -> u64 {
+        self.origins.len().max(1) as u64
     }
 
     /// `partition` has no records.

@@ -123,13 +123,20 @@ impl StoredPosition {
         }
     }
 
-    pub fn lag(&self, stream: &Stream, partition: &Partition, now: ClusterTime) -> ReaderLag {
+    /// `limit` is the size at which the stream drops messages.
+    pub fn lag(
+        &self,
+        stream: &Stream,
+        partition: &Partition,
+        limit: u64,
+        now: ClusterTime,
+    ) -> ReaderLag {
         let (unread, settings) = (self.offset..partition.next_offset(), &stream.settings);
         let overtaken = stream.missing(partition, unread.clone());
         let used = partition.unread(self.offset).map_or(0, |(oldest, bytes)| {
             let by_age =
                 now.since(oldest).as_secs() * 100 / u64::from(settings.max_age_secs.max(1));
-            by_age.max(bytes.saturating_mul(100) / settings.max_bytes.max(1))
+            by_age.max(bytes.saturating_mul(100) / limit.max(1))
         });
         ReaderLag {
             messages: partition.pending_in(&[unread]),

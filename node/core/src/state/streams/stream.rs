@@ -41,7 +41,7 @@ pub struct StreamSettings {
     pub filters: Vec<TopicFilter>,
     /// By the cluster clock.
     pub max_age_secs: u32,
-    /// `limits.spool_bytes` applies too.
+    /// The limit of all spools applies too, and alone if this is [`Self::UNLIMITED`].
     pub max_bytes: u64,
 }
 
@@ -121,6 +121,8 @@ impl Stream {
 }
 
 impl StreamSettings {
+    pub const UNLIMITED: u64 = u64::MAX;
+
     pub fn max_age(&self) -> Duration {
         Duration::from_secs(self.max_age_secs.into())
     }

@@ -329,6 +329,9 @@ impl Driver {
             let raft = &self.parts.raft;
             self.control.handle_disks(raft.are_disks_full());
             self.control.handle_memory(raft.is_memory_full());
+            if let Some(share) = raft.disk_share() {
+                self.control.handle_disk_share(share.get());
+            }
             let now = clock::now();
             self.control.handle_tick(now);
             if now >= self.measure_at {

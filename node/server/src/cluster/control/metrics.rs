@@ -144,7 +144,7 @@ fn describe_group_metrics() {
     describe_gauge!(
         BACKLOG_BYTES,
         Unit::Bytes,
-        "Size of the spools of all groups; limited by limits.cluster_spool_bytes"
+        "Size of the spools of all groups"
     );
     describe_gauge!(
         BACKLOG_AGE,
@@ -272,8 +272,8 @@ fn record_data_group(id: DataGroupId, values: [u64; 3]) {
 
 pub(super) fn record_stalls(stalls: &Stalls) {
     use StallCause::{
-        DamagedFile, DataGroupUnavailable, DeadLettersFull, Failing, NoMember, Paused, Suspended,
-        Unacknowledged,
+        DamagedFile, DataGroupUnavailable, DeadLettersFull, Failing, NoConnection, NoMember,
+        Paused, Suspended, Unacknowledged,
     };
     let of_groups = [
         NoMember,
@@ -286,6 +286,7 @@ pub(super) fn record_stalls(stalls: &Stalls) {
         Failing,
         Paused,
         DeadLettersFull,
+        NoConnection,
         Unacknowledged,
         DamagedFile,
         DataGroupUnavailable,

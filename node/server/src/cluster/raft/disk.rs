@@ -6,6 +6,7 @@
 
 use std::{
     collections::BTreeMap,
+    num::NonZeroU64,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering},
@@ -28,6 +29,10 @@ const MOST_SHARE: u64 = 4;
 const DEFAULT_PERCENT: u8 = 1;
 /// … and the most that it comes to: a large disk that is shared with others must not be full with much room left.
 const DEFAULT_PART: ByteCount = ByteCount::mib(1024);
+
+/// The share of spools on a disk without room, up to a sixteenth of that disk. A consumer that keeps up needs some, and one full
+/// disk must not stop a cluster whose majority has room.
+const LEAST_SPOOL_SHARE: ByteCount = ByteCount::mib(64);
 
 /// How much of the data folder's disk stays free; the larger of the two counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,6 +95,17 @@ impl Found {
     pub(super) fn left(&self) -> ByteCount {
         ByteCount(self.room.free.0.saturating_sub(self.next_snapshot.0))
     }
+
+    /// What the spools of each of the node's logs may take, in whole MiB. `stored` are the bytes of the spool files of each.
+    ///
+    /// Spools get half of what they and the free space have together. A node that catches up by a snapshot keeps its old files
+    /// while it fetches the new ones, a recovery may have to copy them, and wills are stored up to twice a limit.
+    pub(super) fn spool_share(&self, mark: ByteCount, stored: &[u64]) -> u64 {
+        let room = (self.left().0 + stored.iter().sum::<u64>()).saturating_sub(mark.0);
+        let least = LEAST_SPOOL_SHARE.0.min(self.room.total.0 / 16);
+        let share = (room / 2).max(least) / stored.len().max(1) as u64;
+        (share >> 20).max(1) << 20
+    }
 }
 
 /// This node's disk, which all its logs share.
@@ -97,6 +113,7 @@ impl Found {
 pub(super) struct OwnDisk {
     level: AtomicU8,
     spare: AtomicU64,
+    share: AtomicU64,
     /// What the next snapshot of each group may take.
     reserved: Mutex<BTreeMap<u32, u64>>,
 }
@@ -112,6 +129,15 @@ impl OwnDisk {
     /// Free bytes above the reserve at the last check; 0 while the disk is low.
     pub(super) fn spare(&self) -> u64 {
         self.spare.load(Ordering::Relaxed)
+    }
+
+    /// [`Found::spool_share`] at the last check.
+    pub(super) fn share(&self) -> Option<NonZeroU64> {
+        NonZeroU64::new(self.share.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn set_share(&self, bytes: u64) {
+        self.share.store(bytes, Ordering::Relaxed);
     }
 
     pub(super) fn set_spare(&self, bytes: u64) {
@@ -259,6 +285,23 @@ mod tests {
         assert_eq!(mark(Some(1)), ByteCount::mib(40_000));
         let (bytes, percent) = (0, None);
         assert_eq!(MinFree { bytes, percent }.of(ByteCount(1_000)).0, 10);
+    }
+
+    #[test]
+    fn the_share_of_spools_does_not_shrink_as_they_fill_it() {
+        let share = |free, stored: &[u64]| {
+            let (total, free) = (ByteCount::mib(10_000), ByteCount::mib(free));
+            let found = Found {
+                room: DiskSpace { total, free },
+                next_snapshot: ByteCount::mib(100),
+            };
+            let stored = Vec::from_iter(stored.iter().map(|mib| mib << 20));
+            found.spool_share(ByteCount::mib(900), &stored) >> 20
+        };
+        assert_eq!(share(9_000, &[0]), 4_000);
+        assert_eq!(share(5_000, &[4_000]), 4_000);
+        assert_eq!(share(5_000, &[1_000, 3_000]), 2_000, "with a data group");
+        assert_eq!(share(0, &[0]), 64);
     }
 
     #[test]

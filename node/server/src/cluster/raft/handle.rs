@@ -173,6 +173,11 @@ impl RaftHandle {
         self.shared.disks.is_cluster_full()
     }
 
+    /// The bytes of this node's disk that the spools of one log may take; `None` before the first check.
+    pub(crate) fn disk_share(&self) -> Option<std::num::NonZeroU64> {
+        self.shared.node.disk.share()
+    }
+
     /// The names of the members whose disks are nearly full, as the leader last said.
     pub fn low_disks(&self) -> Vec<String> {
         self.shared.disks.low()

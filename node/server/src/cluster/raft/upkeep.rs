@@ -195,6 +195,10 @@ impl Upkeep {
         let mark = self.min_free.of(room.total);
         weighed.is_tight = found.left().0 < mark.0.saturating_mul(2);
         self.tell_own(found, mark);
+        if self.shared.is_metadata() {
+            let share = found.spool_share(mark, &self.spool_bytes());
+            self.shared.node.disk.set_share(share);
+        }
         self.judge_cluster(last);
         let behind = standing.behind_snapshot;
         let is_asked = |(of, at): (u64, Instant)| of == behind && at.elapsed() < ASK_AGAIN;
@@ -233,6 +237,14 @@ impl Upkeep {
             last.erasure_round = round;
             rounds.fetch_add(is_metadata.into(), Ordering::Relaxed);
         }
+    }
+
+    /// The bytes of the spool files of each of this node's logs, with those that only its last snapshot needs.
+    fn spool_bytes(&self) -> Vec<u64> {
+        let replicas = self.shared.node.replicas();
+        let of_groups = replicas.iter().map(|replica| &replica.shared.newest);
+        let sizes = of_groups.chain([&self.newest]).map(NewestSnapshot::spools);
+        Vec::from_iter(sizes.map(|sizes| sizes.present.0 + sizes.consumed.0))
     }
 
     fn standing(&self) -> Standing {

@@ -1,13 +1,18 @@
 //! Groups and integrations: a warning as soon as one has no member, is split or fails, and an error once it is stalled.
+//!
+//! The item of a backlog that holds publishers says how much time is left until it does.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
-use mainstay_core::state::{
-    groups::Group,
-    integrations::{Integration, IntegrationStatus},
-    replica::Replica,
-    spools::SpoolId,
-    stalls::{StallCause, Stalls},
+use mainstay_core::{
+    state::{
+        groups::Group,
+        integrations::{Integration, IntegrationStatus},
+        replica::{Forecast, Replica},
+        spools::SpoolId,
+        stalls::{StallCause, Stalls},
+    },
+    time::ClusterTime,
 };
 use mainstay_proto::mainstay::v1::{
     AttentionItem, ListAttentionResponse, attention_item::Severity,
@@ -30,6 +35,7 @@ struct Backlogs<'a> {
     state: &'a Replica,
     commands: CommandLine<'a>,
     stalls: &'a Stalls,
+    forecasts: &'a BTreeMap<SpoolId, Forecast>,
 }
 
 /// The items, the largest backlog first, and the sums of all backlogs.
@@ -38,12 +44,15 @@ pub(super) fn report(
     commands: CommandLine<'_>,
     stalls: &Stalls,
     scope: &Scope,
+    now: ClusterTime,
 ) -> ListAttentionResponse {
+    let forecasts = &state.forecasts(now);
     let (backlogs, catalog) = (
         Backlogs {
             state,
             commands,
             stalls,
+            forecasts,
         },
         state.catalog(),
     );
@@ -95,9 +104,15 @@ pub(super) fn report(
             "is failing",
             StallCause::Failing,
         ));
-        let mut stalled = backlogs.item(spool, "integration_stalled", fault, || {
-            backlogs.name(integration)
-        });
+        let unconnected = integration.lacks_connection().then_some((
+            "export_without_connection",
+            "runs an export whose database has no stream connection",
+            StallCause::NoConnection,
+        ));
+        let mut stalled =
+            backlogs.item(spool, "integration_stalled", unconnected.or(fault), || {
+                backlogs.name(integration)
+            });
         if let Some(found) = stalled
             .as_mut()
             .filter(|_| fault.is_some() && state.unavailable_group_of(spool).is_none())
@@ -142,7 +157,15 @@ impl Backlogs<'_> {
             (None, Some((kind, what, cause))) => {
                 (Severity::Warning, kind, what.to_owned(), remedy(cause))
             }
-            (None, None) => return None,
+            (None, None) => {
+                let forecast = self.forecasts.get(&spool).filter(|one| one.is_urgent())?;
+                let (severity, kind) = match forecast.is_full() {
+                    true => (Severity::Error, "backlog_full"),
+                    false => (Severity::Warning, "backlog_filling"),
+                };
+                let remedy = self.growth_remedy(spool, forecast);
+                (severity, kind, remedy.cause.clone(), remedy)
+            }
         };
         let description = match self.pending(spool) {
             0 => format!("{} {what}", name()),
@@ -152,10 +175,36 @@ impl Backlogs<'_> {
                 counted(count, "message")
             ),
         };
+        let outlook = match self.forecasts.get(&spool).and_then(|one| one.time_left) {
+            Some(Duration::ZERO) => ". Its backlog is full, and holds its publishers".to_owned(),
+            Some(left) => format!(
+                ". If none is consumed, its backlog is full in about {}, and then holds its publishers",
+                span(left)
+            ),
+            None => String::new(),
+        };
         Some(AttentionItem {
             command: remedy.command,
-            ..item::new(severity, kind, &description, remedy.advice)
+            ..item::new(severity, kind, &(description + &outlook), remedy.advice)
         })
+    }
+
+    fn growth_remedy(self, spool: SpoolId, forecast: &Forecast) -> stalls::Remedy {
+        let (advice, command) = match self.state.integrations().of_spool(spool) {
+            Some(integration) => (
+                "speed up its target, grow the disks or its limit, or choose --full-backlog drop",
+                self.commands.integration("status", integration),
+            ),
+            None => (
+                "add workers, grow the disks, or set the label mainstay-full-queue=drop",
+                self.commands.in_space("group list", forecast.space),
+            ),
+        };
+        stalls::Remedy {
+            cause: "is far behind".to_owned(),
+            advice,
+            command,
+        }
     }
 
     fn split(self, group: &Group, name: impl Fn() -> String) -> Option<AttentionItem> {
@@ -185,8 +234,20 @@ impl Backlogs<'_> {
             0 => (Severity::Error, "has delivered nothing, and has"),
             _ => (Severity::Warning, "has"),
         };
+        let forecast = self.forecasts.get(&integration.spool.dead_letters());
+        let outlook = match forecast
+            .filter(|one| one.is_urgent())
+            .and_then(|one| one.time_left)
+        {
+            Some(Duration::ZERO) => " They are full, so it forwards nothing.".to_owned(),
+            Some(left) => format!(
+                " They are full in about {}, and it then forwards nothing.",
+                span(left)
+            ),
+            None => String::new(),
+        };
         let description = format!(
-            "{} {what} {}.{}",
+            "{} {what} {}.{outlook}{}",
             self.name(integration),
             counted(count, "dead letter"),
             last_error(status)

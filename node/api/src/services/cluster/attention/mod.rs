@@ -66,7 +66,7 @@ pub(super) async fn list(
     let (stalls, time) = (context.cluster().stalls(), context.cluster().cluster_time());
     let describe = move || {
         let (state, commands) = (&*reported, CommandLine::new(reported.catalog()));
-        let mut response = backlogs::report(state, commands, &stalls, &scope);
+        let mut response = backlogs::report(state, commands, &stalls, &scope, time);
         items.append(&mut response.items);
         items.extend(
             clients

@@ -86,8 +86,8 @@ fn shortened(
         span(oldest.map_or(Duration::ZERO, |at| now.since(at))),
         counted(stream.evicted, "message")
     );
-    let advice = "drain the backlogs of groups and integrations, make streams smaller, or raise limits.space_spool_bytes and \
-                  limits.cluster_spool_bytes";
+    let advice =
+        "drain the backlogs of groups and integrations, make streams smaller, or grow the disks";
     let found = AttentionItem {
         command: commands.in_space("stream list", stream.space),
         ..item::new(Severity::Warning, "stream_shortened", &description, advice)
@@ -123,7 +123,12 @@ fn full(
         span(age),
         span(settings.max_age())
     );
-    let advice = "raise its --max-bytes, or lower its --max-age to what it keeps";
+    let advice = match settings.max_bytes > limit {
+        true => {
+            "grow the disks, raise limits.spool_bytes if it is set, or lower its --max-age to what it keeps"
+        }
+        false => "raise its --max-bytes, or lower its --max-age to what it keeps",
+    };
     let found = AttentionItem {
         command: commands.in_space("stream list", stream.space),
         ..item::new(Severity::Warning, "stream_full", &description, advice)

@@ -7,10 +7,13 @@ use mainstay_core::{
     state::{
         catalog::Edit,
         config_file::ObjectKey,
-        integrations::{IntegrationEdit, StreamConnection},
+        integrations::{IntegrationEdit, IntegrationSettings, StreamConnection},
     },
 };
-use mainstay_proto::mainstay::v1::{CreateIntegrationRequest, SetStreamConnectionRequest};
+use mainstay_proto::mainstay::v1::{
+    CreateIntegrationRequest, DeliveryPolicy, SetStreamConnectionRequest,
+    delivery_policy::FullBacklog,
+};
 use mainstay_targets::transform;
 use tonic::Status;
 
@@ -59,6 +62,8 @@ impl Planner<'_> {
                 .integration(id, space.id, &request)
                 .map_err(|error| name_kept_keys(error, "integration", &kept))?;
             let object = ObjectKey::Integration(space.id, request.name.as_str().into());
+            let stored = present.as_ref().map(|one| &one.settings);
+            self.keep_policy_while_full(&object, request.delivery, stored, &mut settings);
             if !self.begin_table(object, Some(id), present.is_some()) {
                 continue;
             }
@@ -147,7 +152,7 @@ impl Planner<'_> {
             if let Some((new, old)) = request.kafka.as_mut().zip(stored) {
                 self.keep_connection((database, &table), new, old);
             }
-            let wanted = StreamConnection {
+            let mut wanted = StreamConnection {
                 id,
                 folder: folder.clone(),
                 database: database.into(),
@@ -155,6 +160,8 @@ impl Planner<'_> {
                 settings: rules.connection(id, &request)?,
             };
             let object = ObjectKey::Connection(folder.clone(), database.into());
+            let stored = present.as_ref().map(|one| &one.settings);
+            self.keep_policy_while_full(&object, request.delivery, stored, &mut wanted.settings);
             if self.begin_table(object, Some(id), present.is_some())
                 && present.as_deref() != Some(&wanted)
             {
@@ -166,6 +173,20 @@ impl Planner<'_> {
 
     pub(super) fn edit_integration(&mut self, edit: IntegrationEdit) -> Result<(), Status> {
         self.edit(Edit::Integration(Box::new(edit)))
+    }
+
+    /// A file that does not ask for holding must not stop publishers at once, as it would after an upgrade with a full backlog.
+    fn keep_policy_while_full(
+        &self,
+        object: &ObjectKey,
+        asked: Option<DeliveryPolicy>,
+        stored: Option<&IntegrationSettings>,
+        new: &mut IntegrationSettings,
+    ) {
+        let is_omitted = asked.unwrap_or_default().full_backlog() == FullBacklog::Unspecified;
+        if let Some(stored) = stored.filter(|_| is_omitted && self.trial.has_full_backlog(object)) {
+            new.at_limit = stored.at_limit;
+        }
     }
 
     fn settings_rules(&self) -> Result<SettingsRules, Status> {

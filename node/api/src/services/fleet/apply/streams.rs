@@ -23,9 +23,6 @@ impl Planner<'_> {
                 let message = "name: an earlier stream has the same";
                 return Err(Status::invalid_argument(message));
             }
-            if request.max_bytes == 0 && table.contains_key("max_bytes") {
-                self.warn("stream", &request.name, "max_bytes = 0 selects the default of up to 256 MiB; a stream always has a limit");
-            }
             self.stream(space, &request)?;
         }
         Ok(())
@@ -48,8 +45,14 @@ impl Planner<'_> {
         let (space, name) = (space.id, Arc::<str>::from(request.name.as_str()));
         let present = self.trial.streams().named(&space, &name).cloned();
         // A limit that was allowed before `limits.spool_bytes` was lowered must not block other changes.
-        let stored = present.as_ref().map_or(0, |one| one.settings.max_bytes);
-        let limit = self.context.options().spool_bytes.max(stored);
+        let stored = present
+            .as_ref()
+            .map_or(0, |one| settings::own_max_bytes(&one.settings));
+        let limit = self
+            .context
+            .options()
+            .spool_bytes
+            .max(stored.unsigned_abs());
         let settings = settings::read(space, request, limit)?;
         let object = ObjectKey::Stream(space, Arc::clone(&name));
         if !self.begin_table(object, None, present.is_some()) {

@@ -41,6 +41,9 @@ impl Replica {
             let ends = Vec::from_iter(deferred.filter_map(|object| self.new_deferral_end(object)));
             self.streams.deferral_ends.extend(ends);
         }
+        if level == FeatureLevel::RELEASE_0_7 {
+            self.begin_holding(step);
+        }
         self.share_time_with_queues();
         Outcome::Done(step.position)
     }

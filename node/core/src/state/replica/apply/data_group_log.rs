@@ -76,7 +76,7 @@ impl Replica {
     pub(super) fn apply_relayed(&mut self, command: &Relayed, effects: &mut Vec<Effect>) {
         match command {
             Relayed::Limits(limits) => change_spools(&mut self.spools, effects, |spools| {
-                spools.set_limits(ALL_NODES, Some(*limits))
+                spools.set_limits(ALL_NODES, Some(*limits), 0)
             }),
             Relayed::NodeUp(incarnation) => _ = self.store.sequences.insert(*incarnation, 0),
             Relayed::NodeDown(incarnation) => {

@@ -1,6 +1,6 @@
 //! Keeps a file from setting a limit or a policy under which the next message would drop stored ones.
 
-use std::mem::replace;
+use std::{mem::replace, sync::Arc};
 
 use crate::{
     ids::{ResourceId, SpaceId},
@@ -69,7 +69,28 @@ impl Replica {
     pub(super) fn would_drop(&self, object: &ObjectKey, (bytes, at_limit): Limit) -> bool {
         let most = self.spools.limits().spool_bytes;
         let effective = |bytes: Option<u64>| bytes.unwrap_or(most).min(most);
-        let affected = match object {
+        let is_exceeded = |one: &Integration| {
+            let is_stricter = one.settings.at_limit != AtLimit::DropOldest
+                || effective(bytes) < effective(one.settings.backlog_bytes);
+            let spools = [one.spool, one.spool.dead_letters()];
+            let partitions = spools
+                .into_iter()
+                .flat_map(|spool| self.partitions_of(spool));
+            let mut backlogs = partitions.filter_map(|id| self.partition_backlog(id));
+            is_stricter
+                && (backlogs.any(|backlog| backlog.bytes > effective(bytes))
+                    || spools.into_iter().any(|spool| self.is_held(spool)))
+        };
+        at_limit == AtLimit::DropOldest
+            && self
+                .integrations_of(object)
+                .iter()
+                .any(|one| is_exceeded(one))
+    }
+
+    /// An integration itself, or those of the exports that use a stream connection.
+    pub(super) fn integrations_of(&self, object: &ObjectKey) -> Vec<&Arc<Integration>> {
+        match object {
             ObjectKey::Connection(folder, database) => {
                 let registries = self.catalog.exporting(folder).into_iter().filter(|id| {
                     let mut exports = self
@@ -87,20 +108,7 @@ impl Replica {
                 Vec::from_iter(self.integrations.named(space, name))
             }
             _ => Vec::new(),
-        };
-        let is_exceeded = |one: &Integration| {
-            let is_stricter = one.settings.at_limit != AtLimit::DropOldest
-                || effective(bytes) < effective(one.settings.backlog_bytes);
-            let spools = [one.spool, one.spool.dead_letters()];
-            let partitions = spools
-                .into_iter()
-                .flat_map(|spool| self.partitions_of(spool));
-            let mut backlogs = partitions.filter_map(|id| self.partition_backlog(id));
-            is_stricter
-                && (backlogs.any(|backlog| backlog.bytes > effective(bytes))
-                    || spools.into_iter().any(|spool| self.is_held(spool)))
-        };
-        at_limit == AtLimit::DropOldest && affected.into_iter().any(|one| is_exceeded(one))
+        }
     }
 
     pub(super) fn limit_edit(

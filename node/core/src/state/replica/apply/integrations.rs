@@ -1,6 +1,7 @@
 //! Changes of integrations, and which node forwards each.
 //!
-//! The integration of an export exists exactly while the export and a connection for its database do.
+//! An export has an integration, whose target is empty while there is no connection for its database. Below feature level 11 it
+//! then has none.
 
 use std::{ops::Range, sync::Arc};
 
@@ -11,7 +12,7 @@ use crate::{
     state::{
         catalog::{Conflict, Status},
         data_groups::{DataGroup, Relayed},
-        integrations::{Integration, IntegrationEdit, IntegrationSettings},
+        integrations::{EncodedTarget, Health, Integration, IntegrationEdit, IntegrationSettings},
         replica::{Effect, FeatureLevel, Replica, apply::CommandContext},
         spools::{AtLimit, Block, BlockPart, PartitionId, SpoolId},
     },
@@ -233,6 +234,11 @@ impl Replica {
         match (present, self.wanted_export(registry)) {
             (Some(present), Some((id, _, settings))) if present.id == id => {
                 if present.settings != settings {
+                    if settings.target.is_empty() {
+                        self.integrations.update_status(present.spool, |status| {
+                            status.health = Health::default()
+                        });
+                    }
                     self.store_integration(
                         step,
                         Integration {
@@ -294,9 +300,19 @@ impl Replica {
             .get(&registry)
             .filter(|registry| registry.status != Status::Deleting)?;
         let export = registry.exports.first()?;
-        let connection = self
-            .integrations
-            .connection(&self.catalog.folder(registry)?, &export.database)?;
+        let folder = self.catalog.folder(registry)?;
+        let delivery = match self.integrations.connection(&folder, &export.database) {
+            Some(connection) => connection.settings.clone(),
+            None if self.level < FeatureLevel::RELEASE_0_7 => return None,
+            // An export that has lost its connection keeps its policy. One that never had any drops, as it may never get one.
+            None => match self.integrations.get(&export.id) {
+                Some(present) => IntegrationSettings {
+                    target: EncodedTarget::default(),
+                    ..present.settings.clone()
+                },
+                None => IntegrationSettings::new("", Vec::new(), EncodedTarget::default()),
+            },
+        };
         let filter = if export.filter.is_empty() {
             "#"
         } else {
@@ -306,7 +322,7 @@ impl Replica {
             name: Arc::clone(&export.name),
             filters: vec![TopicFilter::new(filter).ok()?],
             takes_events: false,
-            ..connection.settings.clone()
+            ..delivery
         };
         Some((export.id, Arc::clone(&export.stream), settings))
     }
@@ -338,7 +354,11 @@ impl Replica {
         self.assign_integrations(step.effects);
     }
 
-    fn store_integration(&mut self, step: &mut CommandContext<'_>, integration: Integration) {
+    pub(super) fn store_integration(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        integration: Integration,
+    ) {
         let (spool, limit) = (integration.spool, integration.settings.backlog_bytes);
         for (spool, at_limit) in [
             (spool, integration.settings.at_limit),

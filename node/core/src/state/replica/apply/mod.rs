@@ -13,6 +13,7 @@ mod config_file;
 mod data_group_edits;
 mod data_group_log;
 mod dated_claims;
+mod default_hold;
 mod deferrals;
 mod deferred_limits;
 mod end_session;
@@ -322,6 +323,7 @@ impl Replica {
             Command::Progress { partition, done } => self.progress(step, *partition, done),
             Command::SkipChunk(chunk) => self.skip_chunk(step, chunk),
             Command::LimitSpools { node, limits } => self.limit_spools(step, *node, Some(*limits)),
+            Command::ReportDisk { node, share } => self.report_disk(step, *node, *share),
         }
     }
 }

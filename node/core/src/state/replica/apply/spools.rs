@@ -109,9 +109,31 @@ impl Replica {
         node: NodeId,
         limits: Option<SpoolLimits>,
     ) -> Outcome {
-        self.change_spools(step, |spools| spools.set_limits(node, limits));
+        let stored = self.largest_log_bytes();
+        self.change_spools(step, |spools| spools.set_limits(node, limits, stored));
         self.relay_limits();
         Outcome::Done(step.position)
+    }
+
+    pub(super) fn report_disk(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        node: NodeId,
+        share: u64,
+    ) -> Outcome {
+        if self.level < FeatureLevel::RELEASE_0_7 {
+            return Outcome::Unchanged;
+        }
+        let stored = self.largest_log_bytes();
+        self.change_spools(step, |spools| spools.set_disk_share(node, share, stored));
+        self.relay_limits();
+        Outcome::Done(step.position)
+    }
+
+    /// Whether a group, a backlog or dead letters hold publishers when they are full.
+    pub fn holds_when_full(&self, spool: SpoolId) -> bool {
+        let space = self.spools.space_of(spool.partition());
+        space.is_some_and(|space| self.spool_owners().holds(&space, spool))
     }
 
     pub(super) fn append_will(

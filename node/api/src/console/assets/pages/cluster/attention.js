@@ -53,6 +53,9 @@ const FIRST_ITEMS = 6;
 const TITLES = {
   integration_failing: "Integration failing",
   integration_stalled: "Integration stalled",
+  export_without_connection: "Export without a connection",
+  backlog_filling: "Backlog filling",
+  backlog_full: "Backlog full",
   dead_letters: "Dead letters",
   replay_incomplete: "Replay incomplete",
   replay_blocked: "Replay blocked",

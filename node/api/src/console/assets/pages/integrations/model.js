@@ -67,7 +67,8 @@ export function loadStatus(page, id) {
 
 /** @param {Integration} integration */
 export function targetOf({ target = {} }) {
-  const kind = /** @type {TargetKind} */ (Object.keys(target)[0] ?? "webhook");
+  // Only an export without a stream connection has no target.
+  const kind = /** @type {TargetKind} */ (Object.keys(target)[0] ?? "kafka");
   const settings = target[kind] ?? {};
   return { kind, settings, address: String(settings.url ?? settings.bootstrapServers ?? "") };
 }

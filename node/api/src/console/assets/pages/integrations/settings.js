@@ -123,8 +123,8 @@ export const DELIVERY = [
     path: "delivery.fullBacklog",
     label: "When the backlog is full",
     options: [
-      ["DROP_OLDEST", "Drop the oldest messages"],
       ["HOLD_PUBLISHERS", "Hold publishers"],
+      ["DROP_OLDEST", "Drop the oldest messages"],
     ],
   },
 ];

@@ -17,7 +17,7 @@ import { streamPath, streamsPath } from "./model.js";
 /** @type {Limit} */
 const AGE = { label: "Age limit", example: "7d", units: { d: 86_400, h: 3600, m: 60, s: 1 } };
 /** @type {Limit} */
-const SIZE = { label: "Size limit", example: "256MiB", units: { GiB: 2 ** 30, MiB: 2 ** 20, KiB: 2 ** 10, B: 1 } };
+const SIZE = { label: "Size limit", example: "10GiB", units: { GiB: 2 ** 30, MiB: 2 ** 20, KiB: 2 ** 10, B: 1 } };
 
 /**
  * @param {string} spaceId
@@ -76,7 +76,7 @@ export function deleteStream(stream) {
  * @param {string | undefined} used
  */
 function cuts(limit, previous, used) {
-  return amount(limit) < Math.min(amount(previous), amount(used));
+  return limit !== undefined && amount(limit) < Math.min(amount(previous), amount(used));
 }
 
 /** @param {Stream} stream */
@@ -86,11 +86,11 @@ function contents({ messages, bytes: size, age }) {
 
 /**
  * @param {Record<string, string>} texts
- * @param {boolean} required Whether the limits are; otherwise they have defaults.
+ * @param {boolean} isStored A stored stream needs an age limit; a new one has a default.
  */
-function settingFields(texts, required) {
+function settingFields(texts, isStored) {
   const limitField = (/** @type {string} */ name, /** @type {Limit} */ { label, example }, /** @type {string} */ hint) =>
-    textField({ name, label, hint, value: texts[name], attributes: { placeholder: example, required } });
+    textField({ name, label, hint, value: texts[name], attributes: { placeholder: example, required: isStored && name === "maxAge" } });
   return [
     descriptionField(texts.description),
     textArea({
@@ -101,7 +101,7 @@ function settingFields(texts, required) {
       attributes: { rows: 2, class: "mono", required: true },
     }),
     limitField("maxAge", AGE, "Such as 30m, 12h or 7d."),
-    limitField("maxBytes", SIZE, "Such as 64MiB or 1GiB. At either limit, the oldest messages are discarded."),
+    limitField("maxBytes", SIZE, "Such as 64MiB or 1GiB; if empty, what the disks can spare. At either limit, the oldest messages are discarded."),
   ];
 }
 
