@@ -219,7 +219,7 @@ def test_dead_letters_keep_an_integration_that_takes_no_more_messages(cluster, h
 
 @pytest.mark.parametrize("before", ["backlog_bytes = 8388608", 'backlog_bytes = 1048576, full_backlog = "HOLD_PUBLISHERS"'])
 def test_a_stricter_limit_waits_until_the_backlog_fits(cluster, hook, before):
-    plant, stricter = Plant(cluster, integration(hook, "hook", before)), "backlog_bytes = 1048576"
+    plant, stricter = Plant(cluster, integration(hook, "hook", before)), 'backlog_bytes = 1048576, full_backlog = "DROP_OLDEST"'
     hook.behave("503")
     large = [b"%d" % number + b"x" * 220_000 for number in range(5)]
     plant.publish("t", large)

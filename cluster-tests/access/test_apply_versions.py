@@ -80,7 +80,7 @@ def one_node():
 
 
 def test_edits_by_hand_warn_and_last_until_the_file_changes(three_nodes):
-    cluster, integration = three_nodes, hook("hook", free_port(), "backlog_bytes = 1048576")
+    cluster, integration = three_nodes, hook("hook", free_port(), 'backlog_bytes = 1048576, full_backlog = "DROP_OLDEST"')
     watch(cluster, text("leaked", "fired", "quiet", more=integration))
     for arguments, said in [
         (["user", "passwd", "leaked", "--password", "rotated"], 'user "plant/leaked" differs in password'),

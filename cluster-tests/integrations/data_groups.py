@@ -3,13 +3,12 @@
 import contextlib
 import os
 import shutil
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 from integration import WAIT
-from servers.received import unavailable
+from disks import small_disk
 from source import Broker
 from support.client import Mqtt
 from support.cluster import Cluster
@@ -30,12 +29,8 @@ RESERVE = 64 * MIB
 def two_groups(nodes: int, data: Path, small_disks: tuple[int, ...] = ()) -> Iterator[Cluster]:
     """Group 1 is on n0 to n2, and group 2 on n3 to n5. The nodes in `small_disks` have 512 MiB."""
     with contextlib.ExitStack() as stack:
-        for disk in (data / f"n{node}" for node in small_disks):
-            disk.mkdir(parents=True, mode=0o700)
-            mount = ["mount", "-t", "tmpfs", "-o", "size=512m,mode=0700", "tmpfs", str(disk)]
-            if error := subprocess.run(mount, capture_output=True, text=True, check=False).stderr:
-                unavailable(f"mounting a small disk needs root: {error}")
-            stack.callback(subprocess.run, ["umount", "--lazy", str(disk)], check=True)
+        for node in small_disks:
+            stack.enter_context(small_disk(data / f"n{node}", 512 * MIB))
         settings = {"MAINSTAY_LIMITS_MIN_FREE_DISK_BYTES": str(RESERVE), "MAINSTAY_DRAIN_DELAY_SECONDS": "0"}
         cluster = Cluster(nodes, data_groups=2, default_timing=True, data=data, environment=os.environ | settings)
         stack.enter_context(cluster)

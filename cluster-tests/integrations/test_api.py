@@ -233,7 +233,7 @@ CONNECTION = '[[stream_connection]]\ndatabase = "d"\nkafka.bootstrap_servers = [
         (VALID + f'target.webhook.token = "{SECRET}"', "target.webhook.token: unknown field"),
         (VALID + f"target.webhook.bearer_token = {SECRET}", "line 8, column 31"),
         (VALID + "delivery.batch_size = 1001", "delivery.batch_size: must be"),
-        (VALID + "delivery.backlog_bytes = 10_000_000_000", "limits.spool_bytes"),
+        (VALID + "delivery.backlog_bytes = 1_000", "(1 MiB) or more"),
         (VALID + 'broker_id = "x"', "expected no registry_id or broker_id"),
         (VALID + VALID, "integration 2: name: an earlier integration"),
         (CONNECTION + 'kafka.topic = "t"', "stream_connection 1: kafka.topic"),

@@ -146,19 +146,19 @@ def test_update_changes_only_what_is_given(cluster, broker, hook):
     integration = broker.integration(
         *hook.flags(), "--mqtt-topic", "a/#", "--mqtt-topic", "b", "--connection-events", "--description", "first",
         "--batch-size", "7", "--batch-cutoff", "250ms", "--retry-attempts", "3", "--retry-interval", "1m30s",
-        "--backlog-limit", "100MiB", "--full-backlog", "hold",
+        "--backlog-limit", "100MiB", "--full-backlog", "drop",
     )
     expected = integration.cli("get")
     assert expected["mqtt_topics"] == ["a/#", "b"]
     assert expected["delivery"] == {
         "batch_size": "7", "batch_cutoff": "0.250s", "retry_attempts": "3", "retry_interval": "90s",
-        "backlog_bytes": str(100 * MIB), "full_backlog": "HOLD_PUBLISHERS",
+        "backlog_bytes": str(100 * MIB), "full_backlog": "DROP_OLDEST",
     }
     expected["delivery"]["batch_cutoff"], expected["name"] = "0s", unique("renamed")
     assert integration.cli("update", "--batch-cutoff", "0s", "--new-name", expected["name"]) == expected
 
     del expected["mqtt_topics"], expected["description"], expected["delivery"]["retry_attempts"]
-    expected["delivery"]["full_backlog"] = "DROP_OLDEST"
+    expected["delivery"]["full_backlog"] = "HOLD_PUBLISHERS"
     assert integration.cli("update", "--clear", "mqtt-topic,description,retry-attempts", "--clear", "full-backlog") == expected
     assert "would forward nothing" in refusal(cluster, "update", integration.id, "--clear", "connection-events", code=1)
     assert "no changes were specified" in refusal(cluster, "update", integration.id)
@@ -255,7 +255,7 @@ def test_a_connection_runs_the_exports_of_its_database(cluster, registry, unused
     database = unique("/database")
     export = ["--name", "export", "--database", database, "--stream", "s", "--stream-service-account-id", "a"]
     cluster.iot("registry", "yds-export", "add", *registry.flags, *export)
-    assert rows(text(cluster, "list", *registry.flags)) == []
+    assert [row["TARGET"] for row in rows(text(cluster, "list", *registry.flags))] == [""]
     assert "--kafka" in refusal(cluster, "connection", "set", "--database", database)
 
     flags = ["--database", database, "--kafka", unused, "--username", "u", "--password", SECRET, "--batch-size", "5"]
@@ -265,7 +265,7 @@ def test_a_connection_runs_the_exports_of_its_database(cluster, registry, unused
     assert [row["TARGET"] for row in rows(text(cluster, "list", *registry.flags))] == [f"kafka://{unused}/s"]
 
     text(cluster, "connection", "delete", "--database", database)
-    assert rows(text(cluster, "list", *registry.flags)) == []
+    assert [row["TARGET"] for row in rows(text(cluster, "list", *registry.flags))] == [""]
 
 
 # --- Transforms
@@ -543,7 +543,8 @@ def large(count):
 
 
 def test_a_full_backlog_drops_and_counts_the_oldest(broker, hook):
-    integration = broker.integration(*hook.flags(), "--backlog-limit", "1MiB", "--batch-size", "20", "--batch-cutoff", "0s")
+    flags = ["--backlog-limit", "1MiB", "--full-backlog", "drop", "--batch-size", "20", "--batch-cutoff", "0s"]
+    integration = broker.integration(*hook.flags(), *flags)
     integration.cli("pause")
     sent = large(200)
     broker.publish("t", sent)

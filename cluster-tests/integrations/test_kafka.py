@@ -284,14 +284,16 @@ def test_messages_are_queued_while_kafka_is_silent(kafka, broker):
     assert [one.payload.decode() for one in dict.fromkeys(kafka.received())] == numbered(range(60))
 
 
-def test_an_export_queues_nothing_until_its_database_has_a_connection(kafka, cluster, registry):
+def test_an_export_collects_until_its_database_has_a_connection(kafka, cluster, registry):
     topic, database, device = new_topic(kafka), unique("/ru-central1/cloud/database"), registry.device()
     api = new_api(cluster)
     stream = ["--database", database, "--stream", topic, "--stream-service-account-id", "unused"]
     export = cluster.iot("registry", "yds-export", "add", *registry.flags, "--name", "export", *stream)
     integration = Integration(cluster, export["id"])
     device.publish(["before"])
-    assert api.call("GET", integration.path)[0] == 404
+    assert integration.status().backlog_messages == 1
+    assert integration.get("")["delivery"]["fullBacklog"] == "DROP_OLDEST"
+    assert "no stream connection" in str(api.get("/mainstay/v1/attention")["items"])
 
     connection = ["--folder-id", cluster.folder_id, "--database", database]
     cluster.iot("integration", "connection", "set", *connection, "--kafka", kafka.plain)
@@ -299,10 +301,15 @@ def test_an_export_queues_nothing_until_its_database_has_a_connection(kafka, clu
     registry.publish(f"$devices/{device.id}/state", ["not exported"], device.login)
     registry.publish(f"$devices/{device.id}/commands", ["command"])
     integration.wait_drained()
-    assert payloads(kafka, topic) == ["event", "command"]
+    assert payloads(kafka, topic) == ["before", "event", "command"]
 
     cluster.iot("integration", "connection", "delete", *connection)
-    until("the export stops", lambda: api.call("GET", integration.path)[0] == 404, 10)
+    device.publish(["between"])
+    assert integration.get("")["delivery"]["fullBacklog"] == "HOLD_PUBLISHERS"
+    cluster.iot("integration", "connection", "set", *connection, "--kafka", kafka.plain)
+    integration.wait_drained()
+    assert payloads(kafka, topic)[3:] == ["between"]
+    cluster.iot("integration", "connection", "delete", *connection)
 
 
 @pytest.mark.parametrize(("flags", "problem"), [

@@ -26,9 +26,12 @@ def test_a_stream_is_added_updated_and_deleted(broker):
 
     broker.cli("stream", "add", "history", "--topic", "a/#", "--topic", "b")
     publish(broker, "b", ["kept"])
-    assert settings() == (["a/#", "b"], "604800s", 256 * MIB, 1)
+    topics, age, limit, messages = settings()
+    assert (topics, age, messages) == (["a/#", "b"], "604800s", 1)
     broker.cli("stream", "update", "history", "--max-age", "2h", "--max-bytes", "2MiB")
     assert settings() == (["a/#", "b"], "7200s", 2 * MIB, 1)
+    broker.cli("stream", "update", "history", "--max-bytes", "0")
+    assert settings()[2] > limit / 2
     assert [one["name"] for one in broker.cli("stream", "list")] == ["history"]
     broker.cli("stream", "delete", "history")
     code, _, error = broker.run("stream", "read", "history")
