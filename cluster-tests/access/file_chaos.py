@@ -246,7 +246,7 @@ class Chaos:
             self.deliver(node, self.current)
         backup, model, forwarded = self.backup
         self.model, self.forwarded = copy.deepcopy(model), set(forwarded)
-        restore(self.cluster, backup)
+        restore(self.cluster, backup, "--pause-integrations=false")
         time.sleep(NOTICE_SECONDS)
         self.check_passwords(5)
         if self.current.users is not None and self.random.random() < 0.5:

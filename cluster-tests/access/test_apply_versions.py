@@ -165,7 +165,7 @@ def test_a_restored_cluster_applies_no_file_until_it_changes_or_is_confirmed(one
     newer = text("biling", more=hook("archive", port) + hook("gained", port))
     change(cluster, [0], newer)
 
-    assert "applies no watched file" in restore(cluster, backup, "--pause-integrations")
+    assert "applies no watched file" in restore(cluster, backup)
     until("status says so", lambda: "restored from a backup" in str(attention(cluster, "file_not_applied")), SECONDS, 0.2)
     drill = f"http://127.0.0.1:{free_port()}/"
     by_hand(cluster, "integration", "update", "archive", "--webhook", drill)

@@ -29,7 +29,7 @@ NOT_COVERED = {
 # These select the object or the output, or are another way to give a value that the tables have.
 OTHER_OPTIONS = """
     --id --name --broker --registry --registry-id --registry-name --anonymous --database --default --listener --server-name
-    --async --read-password --topic-alias
+    --all --async --read-password --topic-alias
 """.split()  # noqa: SIM905
 
 # Each option with a value, and the fields that it may change. Without a field of the object, it is left to another kind.

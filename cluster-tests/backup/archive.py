@@ -149,8 +149,7 @@ class Outcome(NamedTuple):
         return datetime.fromisoformat(found[1]) if found else None
 
     def warnings(self) -> list[str]:
-        """Without the one that every restore of an integration gives."""
-        return [line for line in self.error.splitlines() if "warning:" in line and "--pause-integrations" not in line]
+        return [line for line in self.error.splitlines() if "warning:" in line]
 
 
 @dataclass(frozen=True)

@@ -109,13 +109,13 @@ def restore(request):
 
 
 def test_hooks_restore_to_the_claim_of_the_first_node_before_any_node_starts(restore):
-    objects = shown(restore({"at": "2027-01-04T09:30:00Z", "cluster": "abc", "pauseIntegrations": True}))
+    objects = shown(restore({"at": "2027-01-04T09:30:00Z", "cluster": "abc", "pauseIntegrations": False}))
     check_strictly(objects, KUBERNETES[0])
     assert {each["metadata"]["annotations"]["helm.sh/hook"] for each in objects} == {"pre-install,pre-upgrade"}
     pod, claim = one(objects, "Pod"), one(objects, "PersistentVolumeClaim")
     assert pod["spec"]["containers"][0]["args"] == [
         "backup", "restore", LOCATION, "--data=/var/lib/mainstay", "--at=2027-01-04T09:30:00Z", "--cluster=abc",
-        "--pause-integrations", *KEYS,
+        "--pause-integrations=false", *KEYS,
     ]
     assert volumes_of(pod)["files"]["persistentVolumeClaim"]["claimName"] == claim["metadata"]["name"] == "data-mainstay-0"
     assert claim["spec"] == one(parse(rendered("default")), "StatefulSet")["spec"]["volumeClaimTemplates"][0]["spec"]
@@ -129,7 +129,7 @@ def test_another_attempt_does_not_delete_the_claim(restore, state):
     objects = shown(restore(claims=[0], **state))
     assert not kind(objects, "PersistentVolumeClaim")
     (container,) = one(objects, "Pod")["spec"]["containers"]
-    assert container["args"] == ["backup", "restore", LOCATION, "--data=/var/lib/mainstay", *KEYS]
+    assert container["args"] == ["backup", "restore", LOCATION, "--data=/var/lib/mainstay", "--pause-integrations", *KEYS]
 
 
 @pytest.mark.parametrize("replicas, claims", [(3, [0, 1, 2]), (3, [1, 2]), (0, [0, 1, 2]), (1, [0]), (1, [])])

@@ -265,8 +265,7 @@ def test_a_restore_has_the_secrets_the_backlog_and_the_dead_letters(webhook):
         cluster.local("backup", "create", backup)
         cluster.kill()
         shutil.rmtree(data)
-        said = restore(cluster, backup)
-        assert f"{integration.id}  {settings['name']}" in said and "--pause-integrations" in said
+        assert integration.id not in restore(cluster, backup, "--pause-integrations=false")
         cluster.start()
         assert (integration.get(""), integration.dead_letters()) == (settings, letters)
         assert integration.status().backlog_messages == len(queued)
@@ -281,21 +280,43 @@ def test_a_restore_has_the_secrets_the_backlog_and_the_dead_letters(webhook):
         assert webhook.requests()[-1].headers["authorization"] == f"Bearer {SECRET}"
 
 
-def test_a_restore_can_pause_the_integrations(webhook):
+def test_a_restored_cluster_forwards_nothing_until_its_integrations_are_resumed(webhook):
+    file = f"""
+        folder = "plant"
+        [[broker]]
+        name = "plant"
+        [[broker.integration]]
+        name = "from-file"
+        mqtt_topics = ["#"]
+        target.webhook.url = "{webhook.url}"
+    """
     with Cluster(1, default_timing=True) as cluster, Broker(cluster) as broker:
         webhook.behave("error")
-        integration = create(new_api(cluster), broker, webhook.url)
+        running, paused = (create(new_api(cluster), broker, webhook.url) for _ in range(2))
+        paused.cli("pause")
+        (applied := cluster.folder / "apply.toml").write_text(file)
+        cluster.local("apply", applied)
         broker.publish("t", [b"old"])
         cluster.local("backup", "create", backup := cluster.folder / "backup")
         cluster.kill()
         shutil.rmtree(cluster.data / "n0")
         webhook.behave()
 
-        assert integration.id in restore(cluster, backup, "--pause-integrations")
+        said = restore(cluster, backup)
         cluster.start()
         # The former node is declared down first.
-        status = integration.wait("the node owns it", lambda now: now.node == cluster.nodes[0]["name"])
+        status = running.wait("the node owns it", lambda now: now.node == cluster.nodes[0]["name"])
         assert (status.state, status.backlog_messages, payloads(webhook)) == ("PAUSED", 1, [])
-        integration.cli("resume")
-        integration.wait_drained()
-        assert payloads(webhook) == [b"old"]
+        assert running.id in said and paused.id not in said and "warning" not in said
+
+        applied.write_text(file.replace('["#"]', '["other/#"]'))
+        cluster.local("apply", applied)
+        broker.publish("t", [b"new"])
+        shown = " ".join(cluster.local("status").split())
+        assert "has paused 2 integrations" in shown and "mainstay integration resume --all" in shown
+
+        resumed = json.loads(cluster.local("integration", "resume", "--all", "--json"))
+        assert sorted(one["name"] for one in resumed) == sorted(["from-file", running.get("")["name"]])
+        running.wait_drained()
+        assert (payloads(webhook), paused.status().state) == ([b"old", b"new"], "PAUSED")
+        assert "resume --all" not in cluster.local("status")

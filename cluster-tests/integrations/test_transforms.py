@@ -503,6 +503,7 @@ def test_the_transform_and_its_count_survive_a_kill_and_a_restore(hook: Webhook)
         restore = [cluster.program, "backup", "restore", str(backup), "--data", str(cluster.data / "n0")]
         subprocess.run(restore, check=True, capture_output=True, timeout=WAIT)
         cluster.start()
+        cluster.local("integration", "resume", "--all")
         assert integration.get("") == settings
         broker.publish("t", [b"1", b"4"])
         status = integration.wait_drained()

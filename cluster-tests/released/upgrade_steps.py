@@ -8,6 +8,9 @@ from check_data import Subject
 from check_format3 import V1, call
 from check_format5 import Json
 
+# 0.7.0: a restore pauses the integrations without this flag.
+RESTORE_FLAG = "--pause-integrations=false"
+
 
 def forget_slash_warning(third: Json) -> None:
     """0.7.0: a `/` in a name reaches no other login's topics, so an issuer that admits one has no warning."""

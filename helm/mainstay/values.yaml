@@ -34,8 +34,8 @@ restore:
   at: ""
   # -- ID of the cluster to restore with `restore.at`; required if the location holds several
   cluster: ""
-  # -- Pause all integrations in a restore with `restore.at`, so that a drill does not reach the targets of production
-  pauseIntegrations: false
+  # -- Pause the integrations in a restore with `restore.at`, until `mainstay integration resume --all`; with false, they start with the nodes
+  pauseIntegrations: true
 
 image:
   # -- Image registry, joined to the repository with a slash. If empty and not part of `repository`, the parent chart's `global.imageRegistry`

@@ -6,7 +6,7 @@ installed chart in place of these. An empty map stands for a section that must e
 clusterDomain: cluster.local
 scaling: {enabled: true, createRole: true}
 recovery: {enabled: false}
-restore: {enabled: false}
+restore: {enabled: false, pauseIntegrations: true}
 image: {repository: mainstay}
 listeners:
   {{- range list "mqtts" "mqtt" "wss" "ws" }}

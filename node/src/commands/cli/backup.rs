@@ -127,7 +127,9 @@ pub(super) fn run(command: BackupCommand, printer: &Printer) -> Result<(), Failu
                 Some(selection) => Archive::open(&source.file, keys, runtime)?.restore(&selection, &data, pause_integrations, runtime)?,
                 None => backup::restore(&source.file, &keys, &data, pause_integrations, runtime)?,
             };
-            note_integrations(&restored, pause_integrations);
+            if pause_integrations {
+                note_paused(&restored);
+            }
             if restored.loaded.description.feature_level >= FeatureLevel::RELEASE_0_4.0 {
                 logging::plain_line(
                     "note: the restored cluster applies no watched file (apply.file) until its text changes, or until you \
@@ -308,20 +310,13 @@ fn show_restored(restored: &RestoredBackup, data: &Path, printer: &Printer) -> R
 }
 
 /// On standard error, so that it is seen in every output format.
-fn note_integrations(restored: &RestoredBackup, are_paused: bool) {
+fn note_paused(restored: &RestoredBackup) {
     if restored.active_integrations.is_empty() {
         return;
     }
-    let mut text = String::from(match are_paused {
-        true => {
-            "note: these integrations were paused; `mainstay integration resume ID` starts one:"
-        }
-        false => {
-            "warning: these integrations start with the node. They send their backlogs to their targets, and a bridge \
-                  takes over its session at the other broker. For an inspection or a drill, empty the data directory and \
-                  restore again with --pause-integrations:"
-        }
-    });
+    let mut text = String::from(
+        "note: these integrations are paused until you run `mainstay integration resume --all`:",
+    );
     for integration in &restored.active_integrations {
         let name = escape::text(&integration.settings.name);
         text += &format!("\n  {}  {name}", integration.id);

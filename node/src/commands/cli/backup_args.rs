@@ -6,7 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use clap::Subcommand;
+use clap::{ArgAction, Subcommand};
 use mainstay_client::{api, duration, iot::times};
 use mainstay_core::time::WallTime;
 
@@ -88,7 +88,7 @@ pub(super) enum BackupCommand {
     },
     /// Restore a backup as the first node of a new cluster; other nodes then join with empty data directories.
     ///
-    /// The node must be stopped, and its data directory empty.
+    /// The node must be stopped, and its data directory empty. Integrations are paused until `mainstay integration resume --all`.
     #[command(
         after_help = "Examples:\n  mainstay backup restore mainstay.backup --data /var/lib/mainstay\n  \
             mainstay backup restore s3://backups/mainstay --key-file backup.key --at 2027-01-04T09:30:00Z --data /var/lib/mainstay"
@@ -98,8 +98,16 @@ pub(super) enum BackupCommand {
         source: Source,
         #[command(flatten)]
         data: DataDirectory,
-        /// Pause all integrations; use it for an inspection or a drill, so that the copy does not reach their targets.
-        #[arg(long)]
+        /// Pause the integrations, so that a copy does not reach the targets of production; with false, they start with the node.
+        #[arg(
+            long,
+            value_name = "BOOL",
+            action = ArgAction::Set,
+            num_args = 0..=1,
+            require_equals = true,
+            default_value = "true",
+            default_missing_value = "true"
+        )]
         pause_integrations: bool,
     },
 }

@@ -163,11 +163,9 @@ pub(super) async fn set_paused(
     is_paused: bool,
 ) -> Result<Operation, Status> {
     let plan = |state: &Replica, stored: &Integration| {
-        let after = Integration {
-            is_paused,
-            ..stored.clone()
-        };
-        let response = to_proto::any(&messages::integration(state, &after));
+        let mut after = messages::integration(state, stored);
+        (after.paused, after.paused_by_restore) = (is_paused, false);
+        let response = to_proto::any(&after);
         Ok((
             IntegrationEdit::SetPaused {
                 id: stored.id,

@@ -36,6 +36,7 @@ pub(super) fn integration(state: &Replica, stored: &Integration) -> proto::Integ
         target: Some(target),
         delivery: Some(effective_delivery(state, &stored.settings)),
         paused: stored.is_paused,
+        paused_by_restore: stored.is_paused_by_restore(),
         export: stored.stream.is_some(),
         transform: request.transform,
     }

@@ -9,6 +9,7 @@ mod dead_letters;
 mod edit;
 mod field;
 mod flags;
+mod resume;
 mod selector;
 mod show;
 mod target_flags;

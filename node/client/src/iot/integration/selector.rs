@@ -59,6 +59,10 @@ impl WhichIntegration {
         self.reference().is_ok() || self.parent.given().is_some()
     }
 
+    pub(super) fn parent(&self) -> Option<Reference> {
+        self.parent.given()
+    }
+
     pub(super) fn reference(&self) -> Result<Reference, Error> {
         let reference = self.which.of(Kind::Integration)?;
         Ok(reference.within(self.parent.given()))

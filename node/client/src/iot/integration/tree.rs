@@ -7,6 +7,7 @@ use super::{
     connections::Connections,
     dead_letters::DeadLetters,
     edit::{Create, Update},
+    resume::Resume,
     selector::{Parent, WhichIntegration},
     show,
     transform::Try,
@@ -57,7 +58,10 @@ Examples:
     /// Stop forwarding; messages are still added to the backlog.
     Pause(SelectedIntegration),
     /// Resume forwarding.
-    Resume(SelectedIntegration),
+    #[command(after_help = "Examples:
+  mainstay integration resume hook
+  mainstay integration resume --all")]
+    Resume(Resume),
     /// Show the state, the last error, the backlog and the replay of a stream.
     Status(WhichIntegration),
     /// Send one sample message, without the transform, and show the target's response; the exit code is 1 if it was not delivered.
@@ -118,7 +122,7 @@ pub(in crate::iot) async fn run(
         IntegrationCommand::Update(update) => update.run(session).await,
         IntegrationCommand::Delete(one) => one.run(session, "Delete").await,
         IntegrationCommand::Pause(one) => one.run(session, "Pause").await,
-        IntegrationCommand::Resume(one) => one.run(session, "Resume").await,
+        IntegrationCommand::Resume(resume) => resume.run(session).await,
         IntegrationCommand::Status(which) => show::status(session, &which.reference()?).await,
         IntegrationCommand::Test(which) => show::test(session, &which.reference()?).await,
         IntegrationCommand::Try(trial) => trial.run(session).await,

@@ -12,6 +12,10 @@ use crate::{
     time::WallTime,
 };
 
+/// The bit of [`Integration::version`] that marks a pause by a restore. No log position has it, and every release compares
+/// versions only for equality, so a restore can set it at any feature level.
+const PAUSED_BY_RESTORE: u64 = 1 << 63;
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Integration {
     pub id: ResourceId,
@@ -71,6 +75,24 @@ impl Integration {
     /// Whether it runs an export whose database has no stream connection, and so only collects.
     pub fn lacks_connection(&self) -> bool {
         self.stream.is_some() && self.settings.target.is_empty()
+    }
+
+    /// Whether it ran in the backup that the cluster was restored from, and nobody has resumed or paused it since.
+    pub fn is_paused_by_restore(&self) -> bool {
+        self.version.0 & PAUSED_BY_RESTORE != 0
+    }
+
+    pub(in crate::state) fn paused_by_restore(&self) -> Self {
+        Self {
+            version: LogPosition(self.version.0 | PAUSED_BY_RESTORE),
+            is_paused: true,
+            ..self.clone()
+        }
+    }
+
+    /// The version after an edit at `position` that keeps a pause by a restore.
+    pub(in crate::state) fn version_at(&self, position: LogPosition) -> LogPosition {
+        LogPosition(position.0 | (self.version.0 & PAUSED_BY_RESTORE))
     }
 
     /// Whether it takes the messages of a canonical topic.

@@ -254,6 +254,46 @@ fn a_space_has_a_limited_number_of_integrations_beside_that_of_its_export() {
 }
 
 #[test]
+fn a_pause_by_a_restore_lasts_until_a_resume_or_a_pause() {
+    let mut scenario = Scenario::new();
+    let names = ["early", "resumed", "kept", "paused"];
+    for name in names {
+        scenario.plain(name);
+    }
+    let set_paused = |name, is_paused| IntegrationEdit::SetPaused {
+        id: id(name),
+        is_paused,
+    };
+    let update = |scenario: &Scenario, name: &str| {
+        scenario.update(name, integration_settings(name, "other/#"))
+    };
+    let marks =
+        |scenario: &Scenario| names.map(|name| scenario.get(name).unwrap().is_paused_by_restore());
+    scenario.edit(set_paused("paused", true));
+    scenario.log.replica.pause_integrations();
+    assert_eq!(marks(&scenario), [true, true, true, false]);
+
+    // A node of 0.6.0 may have joined, so its results hold until finalization.
+    let again = scenario.outcome(integration_edit(set_paused("early", true)));
+    assert_eq!(again, Outcome::Unchanged);
+    let early = update(&scenario, "early");
+    scenario.edit(early);
+    scenario
+        .log
+        .raise_to(scenario.node, FeatureLevel::RELEASE_0_7);
+    let later = update(&scenario, "resumed");
+    scenario.edit(later.clone());
+    assert_eq!(scenario.conflict(later), Conflict::Stale);
+    assert_eq!(marks(&scenario), [false, true, true, false]);
+
+    scenario.edit(set_paused("resumed", false));
+    scenario.edit(set_paused("kept", true));
+    assert_eq!(marks(&scenario), [false; 4]);
+    let pauses = names.map(|name| scenario.get(name).unwrap().is_paused);
+    assert_eq!(pauses, [true, false, true, true]);
+}
+
+#[test]
 fn an_update_needs_the_present_version_and_keeps_backlog_and_status() {
     let mut scenario = Scenario::new();
     let spool = scenario.plain("hook");

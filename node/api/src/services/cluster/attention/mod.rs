@@ -11,6 +11,7 @@ mod item;
 mod nodes;
 mod overload;
 mod refusals;
+mod restore;
 mod streams;
 
 use std::{cmp::Reverse, collections::HashMap, sync::Arc};
@@ -76,6 +77,7 @@ pub(super) async fn list(
         items.extend(refusals::items(state, commands, &refused));
         items.extend(streams::items(state, commands, &scope, time));
         items.extend(files::items(state, &scope));
+        items.extend(restore::paused_integrations(state, &scope));
         items.extend(certificates::of_issuers(commands, &scope, now));
         items.sort_by_key(|item| Reverse(item.severity));
         let total_items = signed(items.len() as u64);

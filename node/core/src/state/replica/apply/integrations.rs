@@ -20,13 +20,13 @@ use crate::{
 };
 
 impl Replica {
-    /// For a state that no node runs yet, such as a restored one.
+    /// For a restored state that no node runs yet. An integration that is already paused keeps its own reason.
     pub fn pause_integrations(&mut self) {
         for (integration, _) in self.integrations.clone().iter() {
-            self.integrations.set(Arc::new(Integration {
-                is_paused: true,
-                ..Integration::clone(integration)
-            }));
+            if !integration.is_paused {
+                let paused = integration.paused_by_restore();
+                self.integrations.set(Arc::new(paused));
+            }
         }
     }
 
@@ -144,12 +144,16 @@ impl Replica {
             }
             IntegrationEdit::SetPaused { id, is_paused } => {
                 let present = self.integration(id)?;
-                if present.is_paused == *is_paused {
+                // An operator's pause replaces that of a restore, so that `resume --all` skips the integration.
+                let replaces_pause =
+                    self.level >= FeatureLevel::RELEASE_0_7 && present.is_paused_by_restore();
+                if present.is_paused == *is_paused && !replaces_pause {
                     return Ok(false);
                 }
                 self.store_integration(
                     step,
                     Integration {
+                        version: step.position,
                         is_paused: *is_paused,
                         ..present
                     },
@@ -368,7 +372,11 @@ impl Replica {
                 spools.set_limit(spool.partition(), limit, at_limit)
             });
         }
-        let version = step.position;
+        let version = if self.level >= FeatureLevel::RELEASE_0_7 {
+            integration.version_at(step.position)
+        } else {
+            step.position
+        };
         self.integrations.set(Arc::new(Integration {
             version,
             ..integration

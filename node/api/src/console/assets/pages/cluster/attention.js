@@ -56,6 +56,7 @@ const TITLES = {
   export_without_connection: "Export without a connection",
   backlog_filling: "Backlog filling",
   backlog_full: "Backlog full",
+  paused_by_restore: "Paused by a restore",
   dead_letters: "Dead letters",
   replay_incomplete: "Replay incomplete",
   replay_blocked: "Replay blocked",
@@ -181,6 +182,7 @@ function causeHref(item) {
     return hasDiagnosis ? loginHref(item, item.spaceKind) : withQuery("#/clients", { tab: "refused", space: spaceId });
   }
   if (clientId) return clientHref(item);
+  if (kind === "paused_by_restore") return "#/integrations";
   if (kind?.startsWith("file_")) return "#/apply";
   return kind === "dropped_messages" ? (DROP_CAUSES[item.reason ?? ""] ?? "#/clients?tab=slowest") : "#/nodes";
 }
