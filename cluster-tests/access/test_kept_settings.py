@@ -203,11 +203,15 @@ def test_labels_that_are_settings_go_only_when_they_are_named(cluster):
     broker = Space(cluster, labels=settings | {"site": "a"}).id
     assert cli(cluster, "broker", "update", "--id", broker, "--labels", "team=plant")["labels"] == settings | {"team": "plant"}
     assert cli(cluster, "broker", "update", "--id", broker, "--clear-labels")["labels"] == settings
-    for mask in ({"updateMask": "labels"}, {}):
-        changed = cluster.apis[0].good("PATCH", f"/iot-broker/v1/brokers/{broker}", {"labels": {"a": "b"}} | mask)
-        assert changed["labels"] == settings | {"a": "b"}
-    left = cli(cluster, "broker", "remove-labels", "--id", broker, "--labels", "mainstay-on-denied,a")["labels"]
+    left = cli(cluster, "broker", "remove-labels", "--id", broker, "--labels", "mainstay-on-denied")["labels"]
     assert left == {"mainstay-full-queue": "hold"}
+
+
+@pytest.mark.parametrize("mask", [{"updateMask": "labels"}, {}], ids=["mask", "no mask"])
+def test_the_update_of_the_api_replaces_all_labels_as_in_yandex_iot_core(cluster, mask):
+    broker = Space(cluster, labels={"mainstay-full-queue": "hold", "site": "a"}).id
+    changed = cluster.apis[0].good("PATCH", f"/iot-broker/v1/brokers/{broker}", {"labels": {"a": "b"}} | mask)
+    assert changed["labels"] == {"a": "b"}
 
 
 def test_the_commands_keep_settings_on_a_node_that_ignores_masks(cluster, keys):

@@ -180,11 +180,11 @@ test("a form does not overwrite a field that was also changed elsewhere", async 
   }
 });
 
-test("a form removes a mainstay- label that its user has deleted", async (t) => {
-  const broker = await createTenant(t, { labels: { "mainstay-on-denied": "ignore", site: "north" } });
+test("a form removes only the mainstay- label that its user has deleted", async (t) => {
+  const broker = await createTenant(t, { labels: { "mainstay-on-denied": "ignore", "mainstay-full-queue": "hold" } });
   const tab = await openTab(t, consoleLink());
   await tab.go(`#/brokers/${broker.id}`);
-  await tab.submit("Edit", { Labels: "site=north" }, "Save");
-  assert.deepEqual((await api("GET", `/iot-broker/v1/brokers/${broker.id}`)).labels, { site: "north" });
+  await tab.submit("Edit", { Labels: "mainstay-full-queue=hold" }, "Save");
+  assert.deepEqual((await api("GET", `/iot-broker/v1/brokers/${broker.id}`)).labels, { "mainstay-full-queue": "hold" });
   await tab.settled();
 });

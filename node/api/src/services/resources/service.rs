@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status};
 use crate::{
     context::{
         api_context::{ApiContext, FoundResource, PlannedChange, new_id},
-        etag::{self, Precondition},
+        etag,
         paging::{self, PageRequest},
         repeated_request::{self, Comparison},
         resource_kind::ResourceKind,
@@ -34,7 +34,7 @@ use crate::{
             certificate::read_first,
             public_resource::{Parent, PublicResource},
             repeated,
-            settings::{NewResource, RequestedSettings, keep_setting_labels},
+            settings::{NewResource, RequestedSettings},
         },
     },
 };
@@ -181,14 +181,6 @@ impl<R: PublicResource> ResourceService<R> {
             }
             let mut after = resource.clone();
             after.settings = settings.update(resource, mask, R::FIELDS, most_aliases)?;
-            // A caller with an etag has read the labels, so it removes the ones that it omits on purpose.
-            if !caller
-                .precondition
-                .as_ref()
-                .is_some_and(Precondition::names_etag)
-            {
-                keep_setting_labels(&resource.settings, &mut after.settings)?;
-            }
             aliases::check_names_of_others(catalog, &after, &resource.settings.aliases)?;
             Ok(PlannedChange {
                 part: String::new(),

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use mainstay_core::{
     ids::ResourceId,
-    limits::labels::{SETTING_PREFIX, label_warning},
+    limits::labels::label_warning,
     state::catalog::{LogOptions, Resource, Settings, check_label},
 };
 use prost_types::FieldMask;
@@ -15,9 +15,6 @@ use crate::{
     context::to_proto::{Log, quoted},
     services::resources::aliases,
 };
-
-/// The limit on labels equals that of a request, so that a client can send a response back.
-const MAX_LABELS: usize = 64;
 
 /// What a client asks of a new resource.
 #[derive(Debug)]
@@ -170,12 +167,7 @@ impl<'a> RequestedSettings<'a> {
             let is_same = match *path {
                 "name" => self.name == given.name,
                 "description" => self.description == given.description,
-                "labels" => {
-                    let is_named = |(name, _): &(&String, &String)| {
-                        !name.starts_with(SETTING_PREFIX) || self.labels.contains_key(*name)
-                    };
-                    self.labels.iter().eq(given.labels.iter().filter(is_named))
-                }
+                "labels" => self.labels == given.labels,
                 "topic_aliases" => {
                     let asked = self.aliases.into_iter().flatten();
                     let asked = asked.map(|(name, prefix)| (name, aliases::prefix_of(prefix, id)));
@@ -194,21 +186,6 @@ impl<'a> RequestedSettings<'a> {
             (!is_same).then_some(*path)
         })
     }
-}
-
-/// Adds the stored labels that are settings, unless the update has given them a value.
-pub(super) fn keep_setting_labels(stored: &Settings, after: &mut Settings) -> Result<(), Status> {
-    for (name, value) in &stored.labels {
-        if name.starts_with(SETTING_PREFIX) && !after.labels.contains_key(name) {
-            after.labels.insert(Arc::clone(name), Arc::clone(value));
-        }
-    }
-    if after.labels.len() > MAX_LABELS {
-        return Err(Status::invalid_argument(format!(
-            "labels: expected at most {MAX_LABELS}, including the stored ones that begin with {SETTING_PREFIX}"
-        )));
-    }
-    Ok(())
 }
 
 /// What an update names. A mask without paths means all fields.

@@ -85,7 +85,7 @@ export async function editResource(kind, resource) {
         labels: parsePairs(values("labels"), "Labels"),
         ...(kind === DEVICE && { topicAliases: parsePairs(values("topicAliases"), "Topic aliases") }),
       };
-      // Without the tag, the API would keep the `mainstay-` labels that the user has removed.
+      // The API replaces all labels, so without the tag one that was just added elsewhere would be removed.
       return patchIfMatch(address, { ...body, updateMask: changed.join(",") }, current.etag);
     },
   });
