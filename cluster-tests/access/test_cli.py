@@ -426,8 +426,8 @@ def test_with_one_broker_a_single_object_shows_its_ids(tmp_path):
                 assert command[0] == "role" or f"id: {one['id']}\n" in text, command
 
 
-def test_an_export_with_unknown_values_of_labels_imports_with_warnings(cluster, tmp_path):
-    labels = {"mainstay-full-queue": "block", "mainstay-spools": "many", "mainstay-group-ack-timeout": "5ms"}
+def test_an_export_with_unknown_labels_imports_with_warnings_and_stays_editable(cluster, tmp_path):
+    labels = {"mainstay-full-queue": "block", "mainstay-group-order": "any", "mainstay-team": "plant"}
     broker, registry, device = (f"are{kind}0000000000000062" for kind in "brd")
     files = {
         "brokers.json": {"id": broker, "folder_id": "labelled"},
@@ -440,6 +440,13 @@ def test_an_export_with_unknown_values_of_labels_imports_with_warnings(cluster, 
     assert code == 0, err
     for kind, resource in [("broker", broker), ("registry", registry), ("device", device)]:
         assert cluster.iot(kind, "get", "--id", resource)["labels"] == labels
-    warned = re.findall(r'^warning: (\w+)\.json.*: the label (\S+) is "(\w+)", so its default applies', err, re.MULTILINE)
-    assert sorted(warned) == sorted((file, *label) for file in ("brokers", "registries") for label in labels.items()), err
+    warned = re.findall(r"^warning: (\w+)\.json.*: a label has no effect: (\S+) is ", err, re.MULTILINE)
+    assert sorted(warned) == sorted((file, label) for file in ("brokers", "registries") for label in labels), err
     assert summary(cluster, tmp_path)["brokers"] == {"unchanged": 1}
+
+    assert cluster.iot("broker", "update", "--id", broker, "--labels", "site=a")["labels"] == labels | {"site": "a"}
+    file = tmp_path / "apply.toml"
+    file.write_text(f'folder = "labelled"\n[[broker]]\nid = "{broker}"\nname = "old"\nlabels.mainstay-team = "plant"\n')
+    cluster.local("apply", file)
+    left = cluster.iot("broker", "remove-labels", "--id", broker, "--labels", "mainstay-full-queue,mainstay-group-order")
+    assert (left["name"], left["labels"]) == ("old", {"mainstay-team": "plant"})

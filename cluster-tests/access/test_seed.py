@@ -279,12 +279,23 @@ def test_a_rule_or_ca_without_effect_is_a_warning(cluster, tmp_path):
     assert "registry 1, issuer 1: CA certificate 1 has a directory name constraint" in done.stderr
 
 
-@pytest.mark.parametrize("label", ["mainstay-full-queue", "mainstay-spools", "mainstay-group-ack-timeout"])
-def test_an_unknown_value_of_a_label_is_a_warning_that_only_apply_refuses(cluster, label):
+@pytest.mark.parametrize(
+    ("label", "value", "said"),
+    [
+        ("mainstay-full-queues", "hold", "mainstay-full-queues is not a setting; expected mainstay-full-queue,"),
+        ("mainstay-on-denied", "ignored", 'mainstay-on-denied is "ignored"; expected ignore or refuse'),
+        ("mainstay-full-queue", "block", 'mainstay-full-queue is "block"; expected hold or drop'),
+    ],
+)
+def test_an_unknown_setting_in_a_label_is_refused_by_files_and_commands(cluster, label, value, said):
     name = unique("labelled")
-    done = attempt(cluster, f'[[broker]]\nname = "{name}"\nlabels = {{ {label} = "other" }}\n')
-    assert done.returncode == 0, done.stderr
-    assert cluster.iot("broker", "get", "--name", name, "--folder-id", cluster.folder_id)["labels"] == {label: "other"}
-    assert f'warning: broker 1: the label {label} is "other", so its default applies' in done.stderr
-    code, _, err = cluster.run("apply", cluster.folder / "seed.toml")
-    assert code == 1 and f'{label} is "other"; expected' in err, err
+    head = f'[[broker]]\nname = "{name}"\n'
+    done = attempt(cluster, f'{head}labels = {{ {label} = "{value}" }}\n')
+    assert done.returncode == 1 and said in done.stderr, done.stderr
+    for command in (("apply", cluster.folder / "seed.toml"), ("broker", "create", "--name", name, "--labels", f"{label}={value}")):
+        code, _, err = cluster.run(*command)
+        assert code == 1 and said in err, err
+    broker = seed(cluster, head)["broker", name]
+    assert broker["created"]
+    code, _, err = cluster.run("broker", "add-labels", "--id", broker["id"], "--labels", f"{label}={value}")
+    assert code == 1 and said in err, err

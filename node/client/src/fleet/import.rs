@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use mainstay_core::limits::labels::label_warning;
+use mainstay_core::limits::labels::check_label;
 use mainstay_proto::mainstay::v1::import_item::Item;
 
 use super::{
@@ -157,7 +157,7 @@ fn check(folder: &Folder, passwords: &Passwords, report: &mut Report) -> (u64, C
     }
 }
 
-/// Labels configure only registries and brokers.
+/// An export has the labels that were stored, so an unknown one is imported. Labels configure only registries and brokers.
 fn warn_of_labels(group: &Group) {
     for entry in &group.entries {
         let labels = match &entry.item {
@@ -165,11 +165,11 @@ fn warn_of_labels(group: &Group) {
             Item::Broker(broker) => &broker.labels,
             _ => continue,
         };
-        for warning in labels
-            .iter()
-            .filter_map(|(name, value)| label_warning(name, value))
-        {
-            note(&format!("warning: {}: {warning}", entry.at));
+        for (name, value) in labels {
+            if let Err(why) = check_label(name, value) {
+                let at = &entry.at;
+                note(&format!("warning: {at}: a label has no effect: {why}"));
+            }
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use mainstay_core::limits::labels::{IGNORE_DENIED, ON_DENIED_LABEL};
 use mainstay_proto::{
     mainstay::v1::{
         DeleteIssuerRequest, DeleteUserRequest, ImportUsersRequest, ImportUsersResponse,
@@ -29,10 +30,6 @@ use crate::{
     iot::{Kind, Session},
     output::{Printer, note},
 };
-
-/// The label with which a broker handles denied publishes and subscriptions as Mosquitto does.
-const ON_DENIED_LABEL: &str = "mainstay-on-denied";
-const IGNORE_DENIED: &str = "ignore";
 
 /// Imports `options.file` and the retained messages, and prints a summary. `common` has the other arguments of `import`.
 ///

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Labels with this prefix are settings, so an update removes one only if it names it.
+/// Labels with this prefix are settings, so a command or a file removes one only if it names it.
 pub const SETTING_PREFIX: &str = "mainstay-";
 /// The label of a registry or broker that says what happens to messages for a full queue.
 pub const FULL_QUEUE_LABEL: &str = "mainstay-full-queue";
@@ -15,14 +15,18 @@ pub(crate) const GROUP_ACK_TIMEOUT_LABEL: &str = "mainstay-group-ack-timeout";
 /// The label of a registry or broker that says whether its spools are partitioned over the data groups.
 pub const SPOOLS_LABEL: &str = "mainstay-spools";
 pub const PARTITIONED: &str = "partitioned";
+/// The label of a registry or broker that says what becomes of a denied publish of a user.
+pub const ON_DENIED_LABEL: &str = "mainstay-on-denied";
+/// The value of [`ON_DENIED_LABEL`] that acknowledges and drops the publish; with any other, it is refused.
+pub const IGNORE_DENIED: &str = "ignore";
 
 const MAX_ACK_TIMEOUT_SECS: u64 = 24 * 60 * 60;
 
-/// Refuses a value that would silently select the default. Other labels can have any value.
+/// Refuses a name or value with which a default would silently apply. Labels without [`SETTING_PREFIX`] can have any value.
 ///
 /// # Errors
-/// The values that were expected.
-pub fn check_label(name: &str, value: &str) -> Result<(), &'static str> {
+/// A clause that begins with the label's name, and says what was expected.
+pub fn check_label(name: &str, value: &str) -> Result<(), String> {
     let (is_valid, expected) = match name {
         FULL_QUEUE_LABEL => (matches!(value, HOLD_PUBLISHERS | "drop"), "hold or drop"),
         GROUP_ORDER_LABEL => (matches!(value, "device" | "none"), "device or none"),
@@ -34,18 +38,21 @@ pub fn check_label(name: &str, value: &str) -> Result<(), &'static str> {
             parse_ack_timeout(value).is_some(),
             "a time from 1s to 24h, such as 90s or 5m",
         ),
+        ON_DENIED_LABEL => (
+            matches!(value, IGNORE_DENIED | "refuse"),
+            "ignore or refuse",
+        ),
+        _ if name.starts_with(SETTING_PREFIX) => {
+            return Err(format!(
+                "{name} is not a setting; expected {FULL_QUEUE_LABEL}, {GROUP_ACK_TIMEOUT_LABEL}, {GROUP_ORDER_LABEL}, \
+                 {ON_DENIED_LABEL}, {SPOOLS_LABEL}, or a name that does not begin with {SETTING_PREFIX}"
+            ));
+        }
         _ => return Ok(()),
     };
-    is_valid.then_some(()).ok_or(expected)
-}
-
-/// The warning for an unknown value that imports and seed files accept, because release 0.3.0 stored it. That release
-/// checked only [`GROUP_ORDER_LABEL`].
-pub fn label_warning(name: &str, value: &str) -> Option<String> {
-    let expected = check_label(name, value).err()?;
-    (name != GROUP_ORDER_LABEL).then(|| {
-        format!("the label {name} is {value:?}, so its default applies; expected {expected}")
-    })
+    is_valid
+        .then_some(())
+        .ok_or_else(|| format!("{name} is {value:?}; expected {expected}"))
 }
 
 pub(crate) fn parse_ack_timeout(text: &str) -> Option<Duration> {
@@ -63,13 +70,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unknown_values_that_release_0_3_stored_are_warnings() {
-        for name in [FULL_QUEUE_LABEL, SPOOLS_LABEL, GROUP_ACK_TIMEOUT_LABEL] {
-            assert!(label_warning(name, "other").unwrap().contains(name));
+    fn only_known_names_and_values_have_the_prefix() {
+        for (name, value) in [
+            (FULL_QUEUE_LABEL, HOLD_PUBLISHERS),
+            (GROUP_ACK_TIMEOUT_LABEL, "5m"),
+            (GROUP_ORDER_LABEL, "device"),
+            (ON_DENIED_LABEL, "refuse"),
+            (SPOOLS_LABEL, PARTITIONED),
+        ] {
+            assert_eq!(check_label(name, value), Ok(()));
+            assert!(check_label(name, "other").unwrap_err().starts_with(name));
+            let unknown = check_label("mainstay-other", value).unwrap_err();
+            assert!(unknown.contains(name), "{unknown}");
         }
-        assert_eq!(label_warning(GROUP_ORDER_LABEL, "other"), None);
-        assert_eq!(label_warning(FULL_QUEUE_LABEL, HOLD_PUBLISHERS), None);
-        assert_eq!(label_warning("site", "other"), None);
+        assert_eq!(check_label("mainstay", "other"), Ok(()));
     }
 
     #[test]

@@ -248,16 +248,8 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
             let warnings = [
                 socket::name_warnings(&seeded),
                 socket::route_warnings(&seeded),
-                socket::SeedFile::parse(&toml).map_or_else(
-                    |_| Vec::new(),
-                    |seed| {
-                        [
-                            socket::access_warnings(&seed),
-                            socket::label_warnings(&seed),
-                        ]
-                        .concat()
-                    },
-                ),
+                socket::SeedFile::parse(&toml)
+                    .map_or_else(|_| Vec::new(), |seed| socket::access_warnings(&seed)),
             ];
             for warning in warnings.concat() {
                 logging::plain_line(&format!("warning: {warning}"));

@@ -17,7 +17,6 @@ pub(crate) use calls::{
 };
 pub(crate) use find_node::{refuse_dev_directory, running_node, seed_any, status_any};
 pub(crate) use listener::serve;
-pub(crate) use seed_warnings::label_warnings;
 pub(crate) use seed_warnings::{access_warnings, name_warnings, route_warnings};
 pub(crate) use service::Service;
 

@@ -2,7 +2,6 @@
 
 use mainstay_api::apply::{SeedFile, SpaceTables};
 use mainstay_client::access::{parse_rule, registry_warning};
-use mainstay_core::limits::labels::label_warning;
 use mainstay_files::ca_limits;
 use mainstay_proto::internal::v1::{SeedResponse, Seeded};
 
@@ -71,21 +70,6 @@ pub(crate) fn access_warnings(seed: &SeedFile) -> Vec<String> {
     }
     for (number, broker) in (1..).zip(&seed.broker) {
         warnings.extend(of_issuers(&format!("broker {number}"), broker));
-    }
-    warnings
-}
-
-/// A warning for each label whose value selects nothing.
-pub(crate) fn label_warnings(seed: &SeedFile) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for (kind, spaces) in [("registry", &seed.registry), ("broker", &seed.broker)] {
-        for (number, space) in (1..).zip(spaces) {
-            let own = space
-                .labels
-                .iter()
-                .filter_map(|(name, value)| label_warning(name, value));
-            warnings.extend(own.map(|warning| format!("{kind} {number}: {warning}")));
-        }
     }
     warnings
 }

@@ -193,7 +193,7 @@ impl NewResource<'_> {
         made.created_at = time(self.created_at, now)?;
         rules::check(asked.name, asked.description, asked.labels)?;
         made.settings = asked
-            .check_leniently(made.id, most_aliases)
+            .settings(made.id, most_aliases)
             .map_err(|status| status.message().to_owned())?;
         Ok(Box::new(made))
     }

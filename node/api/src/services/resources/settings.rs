@@ -5,7 +5,6 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use mainstay_core::{
     ids::ResourceId,
-    limits::labels::label_warning,
     state::catalog::{LogOptions, Resource, Settings, check_label},
 };
 use prost_types::FieldMask;
@@ -70,36 +69,24 @@ impl<'a> RequestedSettings<'a> {
 
     /// The settings of a new resource with this ID.
     pub(crate) fn check(&self, id: ResourceId, most_aliases: usize) -> Result<Settings, Status> {
-        self.check_labels(|_, _| false)?;
+        self.check_labels(None)?;
         self.settings(id, most_aliases)
     }
 
-    /// As [`Self::check`], for an import or a seed file, which an earlier release may have written or accepted.
-    pub(crate) fn check_leniently(
-        &self,
-        id: ResourceId,
-        most_aliases: usize,
-    ) -> Result<Settings, Status> {
-        self.check_labels(|name, value| label_warning(name, value).is_some())?;
-        self.settings(id, most_aliases)
+    /// Exempts the labels that `present` already has, so that one from an earlier release blocks no other change.
+    pub(crate) fn check_labels(&self, present: Option<&Resource>) -> Result<(), Status> {
+        for (name, value) in self.labels {
+            let stored = present.and_then(|one| one.settings.labels.get(name.as_str()));
+            if stored.is_none_or(|stored| **stored != **value) {
+                check_label(name, value)
+                    .map_err(|why| Status::invalid_argument(format!("labels: {why}")))?;
+            }
+        }
+        Ok(())
     }
 
-    fn check_labels(&self, is_exempt: impl Fn(&str, &str) -> bool) -> Result<(), Status> {
-        let mut new = self
-            .labels
-            .iter()
-            .filter(|(name, value)| !is_exempt(name, value));
-        new.try_for_each(|(name, value)| {
-            check_label(name, value).map_err(|expected| {
-                Status::invalid_argument(format!(
-                    "labels: {name} is {}; expected {expected}",
-                    quoted(value)
-                ))
-            })
-        })
-    }
-
-    fn settings(&self, id: ResourceId, most_aliases: usize) -> Result<Settings, Status> {
+    /// The settings without a check of the labels. An import needs that, since an export has the labels that were stored.
+    pub(crate) fn settings(&self, id: ResourceId, most_aliases: usize) -> Result<Settings, Status> {
         let log = self.log.clone().map(Log::checked).transpose()?;
         let aliases = self
             .aliases
@@ -128,11 +115,7 @@ impl<'a> RequestedSettings<'a> {
             log: self.log.clone(),
             ..*self
         };
-        // A value that an earlier release accepted must not block other changes.
-        let stored = &resource.settings.labels;
-        asked.check_labels(|name, value| {
-            stored.get(name).is_some_and(|stored| **stored == *value)
-        })?;
+        asked.check_labels(Some(resource))?;
         let asked = asked.settings(resource.id, most_aliases)?;
         let mut after = resource.settings.clone();
         for path in paths {

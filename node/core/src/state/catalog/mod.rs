@@ -79,11 +79,7 @@ pub use user_limits::UserLimits;
 pub use crate::limits::labels::{
     FULL_QUEUE_LABEL, GROUP_ORDER_LABEL, HOLD_PUBLISHERS, PARTITIONED, SPOOLS_LABEL, check_label,
 };
-
-/// The label of a registry or broker that says what becomes of a denied publish of a user.
-pub(crate) const ON_DENIED_LABEL: &str = "mainstay-on-denied";
-/// Its value for [`Catalog::ignores_denied`]; with any other the publish is refused.
-pub(crate) const IGNORE_DENIED: &str = "ignore";
+pub(crate) use crate::limits::labels::{IGNORE_DENIED, ON_DENIED_LABEL};
 
 /// The kinds of topics that a device has: the part behind its ID.
 pub(crate) const EVENTS: &str = "events";

@@ -62,10 +62,8 @@ impl Planner<'_> {
             ..Default::default()
         })?;
         let requested = RequestedSettings::new(fields.name, "", labels);
-        let settings = match self.mode {
-            Mode::Apply => requested.check(id, 0)?,
-            Mode::Seed => requested.check_leniently(id, 0)?,
-        };
+        requested.check_labels(present.as_deref())?;
+        let settings = requested.settings(id, 0)?;
         if self.mode == Mode::Apply {
             if fields.name.is_empty() && given.is_none() {
                 return Err(Status::invalid_argument(
