@@ -71,6 +71,25 @@ def test_a_restore_to_the_second_before_a_deletion_has_the_stream_the_queue_and_
             assert [node.api.call("GET", path)[0] for path in (stream_path(broker.id), status)] == [404, 404]
 
 
+@pytest.mark.parametrize(
+    ("zone", "at", "is_refused"),
+    [
+        ("MSK-3", "2027-01-09 16:05:33", True),
+        ("MSK-3", "2027-01-09", True),
+        ("MSK-3", "16:05:33", True),
+        ("MSK-3", "2027-01-09 16:05:33Z", False),
+        ("MSK-3", "2027-01-09T16:05:33+03:00", False),
+        ("MSK-3", "16:05:33Z", False),
+        ("MSK-3", "2h", False),
+        ("UTC0", "2027-01-09 16:05:33", False),
+    ],
+)
+def test_a_time_needs_a_zone_unless_the_local_time_is_utc(tmp_path, zone, at, is_refused):
+    (empty := tmp_path / "archive").mkdir()
+    outcome = Archive(empty).with_variables(TZ=zone).run("restore", "--data", tmp_path / "data", "--at", at)
+    assert ("has no zone, and local time is UTC+03" if is_refused else "has no backup") in outcome.failure()
+
+
 class History:
     """Changes a cluster under traffic. `times` has, for each change, a time for `--at` that lies behind it."""
 

@@ -80,6 +80,7 @@ def test_the_follower_passes_the_network_policies_and_selects_no_other_pod():
         (FULL | {"restore": LATEST, "persistence": {"enabled": False}}, "needs a bucket and a volume"),
         (FULL | {"restore": LATEST, "recovery": {"enabled": True}}, "cannot be combined"),
         (FULL | {"restore": LATEST}, "Argo CD"),
+        (FULL | {"restore": {"at": "2027-01-04 09:30:00"}}, "has no time zone"),
     ],
 )
 def test_bad_values_are_refused_and_named(values, said):

@@ -58,6 +58,10 @@ command itself refuses a volume with data. Fails if the restore is neither possi
 {{- if not (and .Values.backup.follow.location .Values.persistence.enabled) -}}
 {{- fail "restore.at needs a bucket and a volume: set backup.follow.location and persistence.enabled" -}}
 {{- end -}}
+{{- /* The pod's local time is UTC, so the command accepts a time without a zone, whatever the operator's is. */ -}}
+{{- if and (regexMatch "[-:]" .Values.restore.at) (not (regexMatch "[Zz]$|:.*[-+][0-9]" .Values.restore.at)) -}}
+{{- fail "restore.at has no time zone: add Z for UTC, or an offset, as in 2027-01-04T09:30:00+03:00" -}}
+{{- end -}}
 {{- /* Argo CD would run the hooks at every sync, and delete the claim of the first node before that. */ -}}
 {{- if not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "") -}}
 {{- fail (printf "restore.at must see the volume claims, which Argo CD and `helm template` do not allow: see %s#with-argo-cd" $page) -}}

@@ -1,10 +1,10 @@
-//! The moments of `--since` and `--until`.
+//! The times of `--since` and `--until` of logs, and of `--at` of backups.
 
 use prost_types::Timestamp;
 
 use crate::duration;
 
-/// Reads `HH:MM:SS` (of today, UTC), RFC 3339, or how long ago (`90s`, `2h`, `1h30m`, `3d`).
+/// Reads `HH:MM:SS` or `HH:MM:SSZ` (of today, UTC), RFC 3339, or how long ago (`90s`, `2h`, `1h30m`, `3d`).
 pub fn parse(text: &str, now: Timestamp) -> Result<Timestamp, String> {
     if let Some(seconds) = of_day(text) {
         let midnight = now.seconds - now.seconds.rem_euclid(86_400);
@@ -25,7 +25,7 @@ pub fn parse(text: &str, now: Timestamp) -> Result<Timestamp, String> {
 }
 
 fn of_day(text: &str) -> Option<i64> {
-    let mut parts = text.split(':');
+    let mut parts = text.strip_suffix(['Z', 'z']).unwrap_or(text).split(':');
     let mut part = |max: i64| {
         let digits = parts.next()?;
         let fits = digits.len() <= 2 && digits.bytes().all(|byte| byte.is_ascii_digit());
@@ -52,6 +52,7 @@ mod tests {
         };
         let said = |text| parse(text, now).map(|time| time.to_string());
         assert_eq!(said("16:01:02").unwrap(), "2026-11-25T16:01:02Z");
+        assert_eq!(said("16:01:02Z").unwrap(), "2026-11-25T16:01:02Z");
         assert_eq!(said("2h").unwrap(), "2026-11-25T15:00:00.000000005Z");
         assert_eq!(said("1h30m").unwrap(), "2026-11-25T15:30:00.000000005Z");
         assert_eq!(said("1d").unwrap(), "2026-11-24T17:00:00.000000005Z");

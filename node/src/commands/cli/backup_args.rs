@@ -7,8 +7,9 @@ use std::{
 };
 
 use clap::{ArgAction, Subcommand};
+use jiff::{Timestamp, tz::TimeZone};
 use mainstay_client::{api, duration, iot::times};
-use mainstay_core::time::WallTime;
+use mainstay_core::{protocol::stream_position::StreamPosition, time::WallTime};
 
 use super::data_directory::DataDirectory;
 use crate::commands::backup::wall_time;
@@ -125,7 +126,7 @@ pub(super) struct Source {
     pub(super) file: PathBuf,
     #[command(flatten)]
     pub(super) keys: KeyFiles,
-    /// Time to restore: RFC 3339, HH:MM:SS of today in UTC, or an age such as 2h (default: the latest).
+    /// Time to restore: RFC 3339, HH:MM:SSZ of today in UTC, or an age such as 2h (default: the latest).
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub(super) at: Option<WallTime>,
     /// ID of the cluster, if the location has the backups of several.
@@ -144,8 +145,21 @@ fn parse_interval(text: &str) -> Result<Duration, &'static str> {
     interval.ok_or("expected a duration from 1s to 1m")
 }
 
+/// A time without a zone is read as UTC. Where that is not the local time, the restore could include the mistake that it should undo.
 fn parse_time(text: &str) -> Result<WallTime, String> {
-    times::parse(text, SystemTime::now().into()).map(wall_time)
+    let time = times::parse(text, SystemTime::now().into())?;
+    let is_unambiguous = duration::parse(text).is_some()
+        || text.ends_with(['Z', 'z'])
+        || StreamPosition::has_zone(text);
+    let instant = Timestamp::from_second(time.seconds).unwrap_or_default();
+    let offset = TimeZone::system().to_offset(instant);
+    if !is_unambiguous && !offset.is_zero() {
+        return Err(format!(
+            "the time has no zone, and local time is UTC{offset}; add Z for UTC, or give a date and time with \
+             their offset, such as 2027-01-04T09:30:00+03:00"
+        ));
+    }
+    Ok(wall_time(time))
 }
 
 #[derive(Debug, clap::Args)]
