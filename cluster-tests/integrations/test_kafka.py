@@ -1,5 +1,6 @@
 """The Kafka target and data stream exports, against one real Kafka broker."""
 
+import contextlib
 import json
 import time
 import uuid
@@ -7,6 +8,7 @@ import uuid
 import pytest
 from integration import Integration
 from servers.kafka import MAX_REQUEST_BYTES, PASSWORD, USERNAME, Kafka
+from servers.redpanda import Redpanda
 from source import Registry, new_api, unique
 from support.client5 import Client5
 from support.polling import until
@@ -243,6 +245,20 @@ def test_a_record_that_is_too_large_fails_alone_and_can_be_replayed(kafka, broke
     assert payloads(kafka, topic) == fitting + large
     replayed = kafka.records(topic)[len(fitting):]
     assert [record.headers[0][1].decode() for record in replayed] == [letter["eventId"] for letter in letters]
+
+
+@pytest.mark.parametrize("sizes", [[0, 0, 0, 0, 5_000] * 8, [2_500] * 12], ids=["rejections", "splits"])
+def test_no_record_is_lost_to_a_server_that_confuses_the_epochs_of_a_producer(broker, sizes):
+    with contextlib.closing(Redpanda(max_bytes=4_000)) as redpanda:
+        integration = broker.integration(*redpanda.flags())
+        integration.cli("pause")
+        sent = [f"<{number}>".ljust(size, ".") for number, size in enumerate(sizes)]
+        broker.publish("t", sent)
+        integration.cli("resume")
+        status = integration.wait_drained()
+        fitting = [payload for payload in sent if len(payload) < redpanda.max_bytes]
+        assert (status.delivered, status.dead_letters) == (len(fitting), len(sent) - len(fitting))
+        assert [payload[:4] for payload in fitting if payload.encode() not in redpanda.log] == []
 
 
 def test_a_quota_delays_messages_and_repeats_none(kafka, broker):

@@ -41,13 +41,23 @@ const BATCH_HEADER_BYTES: usize = 128;
 /// Below the lowest request limit of a known server, that of Azure Event Hubs.
 const LARGE_REQUEST_BYTES: usize = 1_000_000;
 
-/// It must not be used again after a fault, or after [`Self::produce`] was cancelled: records may still be queued.
+const STALE_OFFSET: &str =
+    "Kafka confirmed a record at the offset of an earlier one, so it may not have stored it";
+
+/// A producer is used again only after [`Outcome::keeps_producer`]. Otherwise, as after [`Self::produce`] was cancelled, records may
+/// still be queued.
+///
+/// After a refused batch, krafka keeps its producer ID, raises the epoch and restarts at sequence 0. Redpanda can then take a new
+/// batch for the repeat of one with the same sequence numbers, and confirm it without storing it. A new producer has another ID.
+/// But krafka sends the halves of a split batch by itself, so the offset of each confirmation is checked too.
 pub(super) struct Producer {
     settings: Arc<Settings>,
     cluster: Kafka,
     client: Arc<krafka::producer::Producer>,
     /// See [`Batch`].
     accepted: usize,
+    /// The offset of the last stored record in each partition.
+    last_offsets: BTreeMap<i32, i64>,
     refreshed_at: Instant,
 }
 
@@ -63,6 +73,8 @@ pub(super) struct Outcome {
     pub(super) is_deferred: bool,
     /// The partition and offset of a delivered message.
     pub(super) position: Option<(i32, i64)>,
+    /// Kafka has stored every batch as it was first sent.
+    pub(super) keeps_producer: bool,
 }
 
 /// The records for one partition, with the indexes of their messages.
@@ -113,6 +125,7 @@ impl Producer {
             cluster,
             client,
             accepted: 0,
+            last_offsets: BTreeMap::new(),
             refreshed_at: Instant::now(),
         })
     }
@@ -155,10 +168,7 @@ impl Producer {
         let sent = handles.len();
         for (index, is_alone, handle) in handles {
             match handle.await {
-                Ok(stored) => {
-                    outcome.delivered.push(index);
-                    outcome.position = Some((stored.partition, stored.offset));
-                }
+                Ok(stored) => self.confirm(index, (stored.partition, stored.offset), &mut outcome),
                 Err(error) => match errors::rejection(&error) {
                     Some(reason) if is_alone => outcome.rejected.push((index, reason.into())),
                     Some(reason) => outcome.batch_rejection = Some(reason),
@@ -170,15 +180,27 @@ impl Producer {
                 },
             }
         }
-        // After a failure or a split, start again: the topic's limit may have been lowered.
-        let is_accepted = outcome.delivered.len() == sent
+        // A new producer also starts with small batches again: the topic's limit may have been lowered.
+        outcome.keeps_producer = outcome.fault.is_none()
+            && outcome.delivered.len() == sent
             && self.client.metrics().producer.batches_sent == unsplit;
-        self.accepted = if is_accepted {
-            self.accepted.max(largest)
-        } else {
-            0
-        };
+        self.accepted = self.accepted.max(largest);
         Ok(outcome)
+    }
+
+    /// Counts a confirmed record as delivered if its offset is new.
+    fn confirm(&mut self, index: usize, (partition, offset): (i32, i64), outcome: &mut Outcome) {
+        // A server that reports no offsets gives -1 for every record.
+        let last = self.last_offsets.entry(partition).or_insert(-1);
+        if *last >= 0 && offset <= *last {
+            // The later records of the partition are repeated too, so that their last copies are in order.
+            *last = i64::MAX;
+            outcome.fault.get_or_insert_with(|| STALE_OFFSET.to_owned());
+            return;
+        }
+        *last = offset;
+        outcome.delivered.push(index);
+        outcome.position = Some((partition, offset));
     }
 
     async fn count_partitions(&mut self) -> Result<usize, String> {

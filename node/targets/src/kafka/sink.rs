@@ -26,7 +26,7 @@ const THROTTLED: &str =
 #[derive(Debug)]
 pub(crate) struct Kafka {
     settings: Arc<Settings>,
-    /// A request takes it, and puts it back only if it ended without a fault.
+    /// A request takes it, and puts it back only if the outcome allows that.
     producer: Mutex<Option<Producer>>,
     is_throttled: watch::Sender<bool>,
 }
@@ -49,7 +49,7 @@ impl Kafka {
         let outcome = producer
             .produce(messages, || self.set_throttled(true))
             .await?;
-        if outcome.fault.is_none() {
+        if outcome.keeps_producer {
             *self.producer.lock().await = Some(producer);
         }
         Ok(outcome)
