@@ -18,8 +18,7 @@ from transforms import create
 from support.cluster import LONG
 
 PAGE = Page("influxdb.md")
-# The recipe of 0.5.0.
-UNTYPED = '.payload = influx_line("readings"; {topic}; .payload)'
+UNTYPED = '.payload = influx_line("readings"; {topic}; .payload; .timestamp_ns; {typed_keys: false})'
 # By topic: a payload in the shape of that firmware, and its fields.
 DEVICES = {
     "tasmota": ({"Time": "2026-01-01T10:00:00", "ENERGY": {"Total": 3.185, "Power": 61, "Current": [0.27, 0]}, "POWER": "ON"},
@@ -108,21 +107,38 @@ def test_a_burst_keeps_its_points_and_a_repeat_adds_none(broker: Broker, influxd
     assert [point["n"] for point in points(influxdb, "readings")] == [*range(100), 99.5, *range(100, 200)]
 
 
-def test_a_released_program_keeps_its_names_and_types(broker: Broker, influxdb):
+def test_one_text_keeps_no_number_out(broker: Broker, influxdb):
+    lines = {"webhook": {"url": f"http://{influxdb.address}/write?db=telemetry", "format": "LINES"}}
+    integration = create(broker, '.payload = influx_line("readings"; {topic}; .payload)', lines)
+    broker.publish("status", ["online"])
+    integration.wait_drained()
+    broker.publish("temp", ["21.5"] * 5)
+    assert integration.wait_drained().dead_letters == 0
+    assert [point.get("value_str") or point["value"] for point in points(influxdb, "readings")] == ["online", *[21.5] * 5]
+
+
+def test_a_line_that_influxdb_would_ignore_becomes_a_dead_letter(broker: Broker, influxdb):
+    lines = {"webhook": {"url": f"http://{influxdb.address}/write?db=telemetry", "format": "LINES"}}
+    integration = create(broker, "", lines)
+    broker.publish("t", ["", " \n", " #m n=1 1", "m n=2 2"])
+    status = integration.wait_drained()
+    assert points(influxdb, "m") == [{"time": 2, "n": 2}]
+    assert (status.delivered, status.dead_letters) == (1, 3)
+
+
+def test_without_typed_keys_fields_keep_their_names_and_types(broker: Broker, influxdb):
     integration = PAGE.follow(broker, "InfluxDB", influxdb.address)
     integration.cli("update", "--transform", UNTYPED)
     fields = {"on": True, "state": "idle", "a_str": 1, "eui": 2**63 - 25, **{f"n{number}": number for number in range(300)}}
     broker.publish("sensors/a", [json.dumps(fields)])
     assert integration.wait_drained().delivered == 1
     assert [point | {"time": 0} for point in points(influxdb, "readings")] == [{"time": 0, "topic": "sensors/a", **fields}]
-    trial = ["integration", "try", "--integration", integration.id, "--topic", "t", "--payload", json.dumps(fields)]
-    assert "a line has 304 fields" in broker.cluster.run(*trial)[2]
 
 
 def test_integers_are_written_on_request_and_a_wide_point_is_refused(broker: Broker, influxdb):
     lines = {"webhook": {"url": f"http://{influxdb.address}/write?db=telemetry", "format": "LINES"}}
     program = """.payload = if .topic == "line" then .payload
-        else influx_line("air"; {}; .payload; .timestamp_ns; {typed_keys: true, integers: ["co2"]}) end"""
+        else influx_line("air"; {}; .payload; .timestamp_ns; {integers: ["co2"]}) end"""
     integration = create(broker, program, lines)
     broker.publish("line", ["air co2=732i 1"])
     integration.wait_drained()

@@ -7,7 +7,6 @@ use jaq_json::{Num, Val};
 use crate::{
     json::{self, describe, excerpt},
     number::{self, EXACT},
-    observations::Observations,
 };
 
 /// Of a reading that is neither an object nor an array.
@@ -26,7 +25,6 @@ const NUMBER: &str = "_num";
 /// With `typed_keys`, it precedes a key that InfluxDB reserves.
 const RESERVED_PREFIX: &str = "field";
 
-#[derive(Default)]
 struct Options<'a> {
     /// A field's key determines its type, so no message can fix a type that another one conflicts with.
     has_typed_keys: bool,
@@ -65,9 +63,6 @@ pub(crate) fn line(
         };
         set.add(None, fields)?;
         let set = set.fields;
-        if set.len() > MAX_FIELDS {
-            Observations::update(|run| run.wide_line = run.wide_line.max(Some(set.len())));
-        }
         if set.is_empty() {
             let fields = excerpt(fields);
             return Err(format!("{fields} has no number, string or boolean"));
@@ -109,13 +104,16 @@ impl<'a> Options<'a> {
         let refused = || {
             let given = excerpt(given);
             format!(
-                "the options are {given}; expected an object with typed_keys: true or integers: [\"KEY\"]"
+                "the options are {given}; expected an object with typed_keys: false or integers: [\"KEY\"]"
             )
         };
         let Val::Obj(entries) = given else {
             return Err(refused());
         };
-        let mut options = Self::default();
+        let mut options = Self {
+            has_typed_keys: true,
+            integers: Vec::new(),
+        };
         for (name, value) in entries.iter() {
             match (utf8(name)?, value) {
                 ("typed_keys", Val::Bool(is_set)) => options.has_typed_keys = *is_set,

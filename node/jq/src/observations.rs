@@ -12,8 +12,6 @@ pub struct Observations {
     pub has_skipped_bytes: bool,
     /// The paths that are being collected looked for a field in bytes.
     pub(crate) has_indexed_bytes: bool,
-    /// The most fields in a result of `influx_line`, if they are more than it allows with `typed_keys`.
-    pub wide_line: Option<usize>,
 }
 
 thread_local! {

@@ -81,11 +81,6 @@ pub(super) fn transform(
                 .to_owned(),
         );
     }
-    if let Some((warnings, fields)) = warnings.zip(observed.wide_line) {
-        warnings.insert(format!(
-            "a line has {fields} fields, and a table of InfluxDB 3 Core has at most 500 columns for all clients"
-        ));
-    }
     Ok(count)
 }
 

@@ -6,10 +6,17 @@ use mainstay_proto::mainstay::v1::webhook_target::Format;
 
 use crate::{json, sink::Unsendable};
 
-pub(super) fn lines(messages: &[Message]) -> Result<Bytes, Unsendable> {
+pub(super) fn lines(messages: &[Message], is_influxdb: bool) -> Result<Bytes, Unsendable> {
     let mut out = Vec::new();
     Unsendable::find(messages, |message| -> Result<(), &str> {
-        out.extend_from_slice(line(&json::payload(&message.record()))?);
+        let payload = json::payload(&message.record());
+        let text = line(&payload)?;
+        if is_influxdb && matches!(text.trim_ascii_start(), [] | [b'#', ..]) {
+            return Err(
+                "the payload is blank or a comment, which InfluxDB would confirm and not store",
+            );
+        }
+        out.extend_from_slice(text);
         out.push(b'\n');
         Ok(())
     })?;

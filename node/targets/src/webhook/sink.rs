@@ -75,7 +75,7 @@ impl Webhook {
         match self.format {
             Format::Unspecified | Format::Trigger => Ok(body::encode(&self.integration, messages)),
             Format::Plain => Ok(plain_body::encode(&self.integration, messages)),
-            Format::Lines => payload_body::lines(messages),
+            Format::Lines => payload_body::lines(messages, self.is_influxdb()),
             Format::Array => payload_body::array(messages),
         }
     }
