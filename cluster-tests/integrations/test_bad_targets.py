@@ -1,8 +1,7 @@
-"""Failing webhooks cost a node bounded memory and delay no other integration, and a URL that loses messages gets a warning."""
+"""Failing webhooks cost a node bounded memory and delay no other integration, and a URL that loses messages is refused."""
 
 import contextlib
 
-import pytest
 from servers.webhook import Webhook
 from source import Broker
 from support.cluster import Cluster
@@ -50,9 +49,12 @@ def test_memory_is_bounded_and_another_integration_delivers():
         assert not cluster.panics()
 
 
-@pytest.mark.parametrize(("query", "is_warned"), [("", True), ("?tag=live", True), ("?tag=live&integration=raw", False)])
-def test_a_yandex_cloud_function_without_raw_mode_gets_a_warning(cluster, query, is_warned):
-    # The command has no name, so it creates nothing that could call the URL.
-    code, _, err = cluster.run("iot", "integration", "create", "--webhook", f"https://functions.yandexcloud.net/id{query}")
-    assert code != 0 and "name the integration" in err, err
-    assert ("warning: without ?integration=raw" in err) == is_warned
+def test_a_yandex_cloud_function_gets_the_body_of_a_trigger_only_in_raw_mode(cluster, broker):
+    # The broker has no client, so nothing calls the URL.
+    url = "https://functions.yandexcloud.net/id?tag=live"
+    code, _, err = cluster.run("iot", "integration", "create", "--name", "function", *broker.flags, "--webhook", url)
+    assert code != 0 and "only with ?integration=raw" in err, err
+    broker.integration("--webhook", f"{url}&integration=raw")
+    plain = broker.integration("--webhook", url, "--webhook-body", "plain")
+    code, _, err = cluster.run("iot", "integration", "update", plain.id, "--webhook-body", "trigger")
+    assert code != 0 and "only with ?integration=raw" in err, err

@@ -29,4 +29,4 @@ pub use result_rules::{check_result, result_warnings};
 pub use sink::{
     InboundMessage, InvalidTarget, LocalNode, Postponed, Sink, SinkContext, Unpublished,
 };
-pub use webhook::{Download, HttpCall, HttpCaller, InvalidDownload};
+pub use webhook::{Download, HttpCall, HttpCaller, InvalidDownload, check_function_url};

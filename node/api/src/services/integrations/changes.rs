@@ -241,7 +241,7 @@ fn check_kafka(caller: &AuthenticatedRequest, target: Option<&Target>) -> Result
         .map_err(|denied| Status::permission_denied(format!("target.kafka: {}", denied.message())))
 }
 
-/// An ambiguous URL that is already stored must not block other changes.
+/// Refuses a new URL that is ambiguous or would lose messages. One that is already stored must not block other changes.
 pub(in crate::services) fn check_url(
     asked: &CreateIntegrationRequest,
     stored: Option<&Integration>,
@@ -249,7 +249,9 @@ pub(in crate::services) fn check_url(
     let Some(target) = &asked.target else {
         return Ok(());
     };
-    secrets::check_changed_url(target, stored.map(mainstay_targets::decode).as_ref())
+    let stored = stored.map(mainstay_targets::decode);
+    secrets::check_changed_url(target, stored.as_ref())
+        .and_then(|()| mainstay_targets::check_function_url(target, stored.as_ref()))
         .map_err(|invalid| Status::invalid_argument(invalid.to_string()))
 }
 

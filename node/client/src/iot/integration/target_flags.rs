@@ -9,7 +9,6 @@ use std::{
 };
 
 use clap::{ArgGroup, Args, ValueEnum};
-use http::Uri;
 use mainstay_files::{pem, secret::in_place_of_file};
 use mainstay_proto::mainstay::v1::{kafka_target, webhook_target};
 use prost_reflect::Value;
@@ -21,7 +20,6 @@ use super::{
 use crate::{
     api::Secret,
     iot::{Error, fields, secrets},
-    output::note,
 };
 
 #[derive(Debug, Args)]
@@ -184,16 +182,6 @@ impl TargetFlags {
             field::WEBHOOK,
             secret(field::WEBHOOK, self.webhook.as_ref())?,
         );
-        if self
-            .webhook
-            .as_ref()
-            .is_some_and(|url| lacks_raw_mode(url.reveal()))
-        {
-            note(
-                "warning: without ?integration=raw in the URL, a Yandex Cloud function gets an HTTP envelope; \
-                 a handler written for a trigger finds no messages in it, and they are lost if it returns normally",
-            );
-        }
         let format = self.webhook_body.map(|body| body.format().into());
         changes.set(field::WEBHOOK_BODY, format.map(Value::EnumNumber));
         let headers = self.headers()?;
@@ -310,16 +298,6 @@ impl CredentialFlags {
 
 fn number(number: u32) -> Value {
     Value::I64(number.into())
-}
-
-/// Whether it is the URL of a Yandex Cloud function that is not called as a trigger calls it.
-fn lacks_raw_mode(url: &str) -> bool {
-    url.trim().parse::<Uri>().is_ok_and(|url| {
-        let mut parameters = url.query().unwrap_or_default().split('&');
-        url.host()
-            .is_some_and(|host| host.eq_ignore_ascii_case("functions.yandexcloud.net"))
-            && !parameters.any(|parameter| parameter == "integration=raw")
-    })
 }
 
 /// Refuses what a variable that is not set leaves behind: an empty value, or the next flag in its place.
