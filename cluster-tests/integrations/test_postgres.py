@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from integration import WAIT
+from replays import add_stream, run_replay
 from servers.postgres import DATABASE, PASSWORD, UNPRIVILEGED, USER, Postgres
 from servers.received import unavailable
 from source import unique
@@ -168,8 +169,8 @@ def test_a_batch_that_was_committed_but_not_confirmed_is_stored_once(postgres, b
     postgres.sql(f"ALTER USER {user} RESET synchronous_commit; SELECT pg_terminate_backend({pid})")
     integration.wait_drained()
     assert payloads(postgres, table) == numbers(0, 10)
-    # The first attempt stored the rows, and the second only used up sequence values.
-    assert postgres.sql(f"SELECT max(seq), (SELECT last_value FROM {table}_seq_seq) FROM {table}") == [["10", "20"]]
+    # The first attempt stored the rows. The second used up a sequence value for its conflict, and ten for skipping the repeats.
+    assert postgres.sql(f"SELECT max(seq), (SELECT last_value FROM {table}_seq_seq) FROM {table}") == [["10", "21"]]
 
 
 @pytest.mark.parametrize("end", ["pg_cancel_backend", "pg_terminate_backend"])
@@ -262,6 +263,64 @@ def test_a_row_that_violates_a_constraint_becomes_a_dead_letter_and_is_replayed(
     integration.wait("the replay is delivered", lambda status: status.delivered == 40 and status.dead_letters == 0)
     assert payloads(postgres, table) == [*others, b"13"]
     assert postgres.received(table)[-1].id == letter["eventId"]
+
+
+def test_a_conflict_with_another_row_makes_a_dead_letter(postgres, broker, table):
+    """The table was filled from a dump without its sequence."""
+    postgres.sql(f"""CREATE TABLE {table} (id serial PRIMARY KEY, event_id uuid UNIQUE, temp float);
+        INSERT INTO {table} (id) SELECT generate_series(1, 1000);
+        GRANT INSERT ON {table} TO {USER}; GRANT USAGE ON {table}_id_seq TO {USER}""")
+    integration = broker.integration(*flags(postgres, table), "--columns", "event_id,temp")
+    broker.publish("t", [json.dumps({"temp": temp}) for temp in range(20)])
+    status = integration.wait_drained()
+    assert (status.delivered, status.dead_letters) == (0, 20)
+    assert all(f'unique constraint "{table}_pkey"' in letter["error"] for letter in integration.dead_letters())
+
+    postgres.sql(f"SELECT setval('{table}_id_seq', 1000)")
+    integration.cli("dead-letters replay")
+    integration.wait("the replay is delivered", lambda status: status.delivered == 20)
+    assert postgres.sql(f"SELECT temp FROM {table} WHERE id > 1000 ORDER BY id") == [[str(temp)] for temp in range(20)]
+
+
+# Each has a unique `event_id` and `n`. PostgreSQL reports the violation of the older key.
+TWO_KEYS = {
+    "insert only": "CREATE TABLE {t} (event_id uuid PRIMARY KEY, n int UNIQUE)",
+    "readable": "CREATE TABLE {t} (n int PRIMARY KEY, event_id uuid UNIQUE); GRANT SELECT (event_id) ON {t} TO {user}",
+    "included column": "CREATE TABLE {t} (event_id uuid PRIMARY KEY, n int, UNIQUE (n) INCLUDE (event_id))",
+    "exclusion": "CREATE TABLE {t} (event_id uuid PRIMARY KEY, n int, EXCLUDE (n WITH =))",
+    "deferred": """CREATE TABLE {t} (event_id uuid PRIMARY KEY INITIALLY DEFERRED, n int UNIQUE INITIALLY DEFERRED);
+        GRANT SELECT ON {t} TO {user}""",
+    "partition": """CREATE TABLE {t} (event_id uuid, n int, PRIMARY KEY (event_id, n)) PARTITION BY RANGE (n);
+        CREATE TABLE {t}_part PARTITION OF {t} DEFAULT; CREATE UNIQUE INDEX ON {t}_part (n)""",
+    "view": "CREATE TABLE {t}_base (event_id uuid PRIMARY KEY, n int UNIQUE); CREATE VIEW {t} AS SELECT * FROM {t}_base",
+}
+
+
+@pytest.mark.parametrize("keys", TWO_KEYS)
+def test_only_repeats_are_skipped_and_they_are_counted(postgres, broker, table, keys):
+    postgres.sql(TWO_KEYS[keys].format(t=table, user=USER) + f"; GRANT INSERT ON {table} TO {USER}")
+    add_stream(broker)
+    broker.publish("t", ['{"n": 0}'])
+    integration = broker.integration(*flags(postgres, table), "--columns", "event_id,n")
+    broker.publish("t", ['{"n": 1}', '{"n": 2}', '{"n": 2}'])
+    status = integration.wait_drained()
+    assert (status.delivered, status.dead_letters) == (2, 1)
+
+    # One batch has a new row, two repeats and the conflict.
+    _, _, err = run_replay(broker, integration, "--from", "earliest")
+    assert "3 delivered, 1 in the dead letters" in err and "the table skipped 2 rows" in err, err
+    assert integration.get("/status")["skippedRows"] == "2"
+    assert postgres.sql(f"SELECT n FROM {table} ORDER BY n") == [["0"], ["1"], ["2"]]
+
+
+def test_a_row_that_a_trigger_skips_is_counted(postgres, broker, table):
+    create_table(postgres, table)
+    postgres.sql(f"""CREATE FUNCTION {table}_skip() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NULL; END $$;
+        CREATE TRIGGER skip BEFORE INSERT ON {table} FOR EACH ROW WHEN (NEW.payload = '1') EXECUTE FUNCTION {table}_skip()""")
+    integration = broker.integration(*flags(postgres, table))
+    broker.publish("t", numbers(0, 3))
+    assert integration.wait_drained().dead_letters == 0
+    assert (payloads(postgres, table), integration.get("/status").get("skippedRows")) == ([b"0", b"2"], "1")
 
 
 @pytest.mark.parametrize(

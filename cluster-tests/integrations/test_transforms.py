@@ -710,7 +710,6 @@ def test_a_type_needs_no_privilege_but_a_sequence_does(broker: Broker, postgres:
 @pytest.mark.parametrize(("table", "definition", "reason"), [
     ("unpartitioned", "(event_id uuid) PARTITION BY HASH (event_id)", "no partition"),
     ("secured", "(event_id uuid); ALTER TABLE secured ENABLE ROW LEVEL SECURITY", "no policy"),
-    ("deferring", "(event_id uuid UNIQUE DEFERRABLE)", "deferrable"),
     ("numbered", "(event_id bigint)", "cannot hold a UUID"),
 ])
 def test_a_table_that_takes_no_row_fails_the_test(broker, postgres, table, definition, reason):

@@ -18,6 +18,12 @@ pub trait Sink: fmt::Debug + Send + Sync {
     /// time whatever the target does, and may be dropped at any point.
     fn send<'a>(&'a self, messages: &'a [Message]) -> BoxFuture<'a, Response>;
 
+    /// How many confirmed messages have added no row to a table since the last call: repeats, and rows that a trigger or rule
+    /// skipped.
+    fn take_skipped_rows(&self) -> u64 {
+        0
+    }
+
     /// Sends one sample without disturbing a running sink of the same integration on any node. Both texts describe the
     /// response to the user.
     fn test<'a>(&'a self, sample: &'a Message) -> BoxFuture<'a, Result<String, String>>;

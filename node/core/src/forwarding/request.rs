@@ -128,6 +128,21 @@ impl fmt::Debug for Message {
     }
 }
 
+impl Response {
+    /// Makes the response to the first `sent` messages of a request with `all` messages the response to that request.
+    #[must_use]
+    pub fn of_first(self, sent: usize, all: usize) -> Self {
+        match self {
+            Self::Delivered if sent < all => Self::Partial {
+                delivered: (0..sent).collect(),
+                rejected: Vec::new(),
+                fault: None,
+            },
+            response => response,
+        }
+    }
+}
+
 impl TargetFault {
     pub fn new(error: impl fmt::Display) -> Self {
         Self {

@@ -45,6 +45,8 @@ pub(super) struct Sent {
     pub(super) response: Response,
     /// Of the messages that it calls delivered, how many had no result.
     pub(super) filtered: u32,
+    /// See [`Sink::take_skipped_rows`].
+    pub(super) skipped_rows: u64,
 }
 
 struct Shared {
@@ -164,7 +166,14 @@ impl Shared {
         };
         self.counters.count(&response);
         self.scrub(&mut response);
-        Sent { response, filtered }
+        Sent {
+            response,
+            filtered,
+            skipped_rows: self
+                .sink
+                .as_ref()
+                .map_or(0, |sink| sink.take_skipped_rows()),
+        }
     }
 
     fn scrub(&self, response: &mut Response) {

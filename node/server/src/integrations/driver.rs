@@ -7,8 +7,9 @@ use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnord
 use mainstay_core::{
     forwarding::{Assignment, Forwarder, Request, TargetLimits},
     state::{
-        integrations::{ForwardingReport, Integration},
-        replica::Command,
+        catalog::{Change, Edit},
+        integrations::{ForwardingReport, Integration, IntegrationEdit},
+        replica::{Command, FeatureLevel},
         spools::ChunkInfo,
     },
     time::Moment,
@@ -58,6 +59,8 @@ struct Driver {
     requests: usize,
     /// Whether one of them feeds a replay.
     is_feeding: bool,
+    /// Rows that the target has skipped since the last report.
+    skipped_rows: u64,
     next_warning: Moment,
     has_warned: bool,
 }
@@ -82,6 +85,7 @@ pub(super) async fn run(mut assignments: watch::Receiver<Assignment>, node: Node
         running: FuturesUnordered::new(),
         requests: 0,
         is_feeding: false,
+        skipped_rows: 0,
         next_warning: Moment(0),
         has_warned: false,
     };
@@ -135,9 +139,15 @@ impl Driver {
         }
         if let Some(report) = self.forwarder.poll_report(now) {
             self.log(now, &report);
+            let (count, control) = (self.take_skipped_rows(), self.node.control.clone());
             let command = self.forwarder.command_for(report);
-            self.running
-                .push(Box::pin(propose(self.node.control.clone(), command)));
+            self.running.push(Box::pin(async move {
+                // The count comes first, so that a status with the delivered messages has it too.
+                if let Some(count) = count {
+                    propose(control.clone(), count).await;
+                }
+                propose(control, command).await
+            }));
         } else if let Some(keys) = self.forwarder.poll_remaining_keys(now) {
             self.running
                 .push(Box::pin(propose(self.node.control.clone(), keys.into())));
@@ -148,6 +158,19 @@ impl Driver {
                 deadline.map_or(IDLE_WAIT, |at| at.since(now).max(Duration::from_millis(1)))
             }
         }
+    }
+
+    fn take_skipped_rows(&mut self) -> Option<Command> {
+        let rows = std::mem::take(&mut self.skipped_rows);
+        if rows == 0 || self.node.control.state().level() < FeatureLevel::RELEASE_0_7 {
+            return None;
+        }
+        let id = self.forwarder.integration().id;
+        Some(Command::Change(Box::new(Change {
+            at: clock::wall(),
+            edit: Edit::Integration(Box::new(IntegrationEdit::CountSkippedRows { id, rows })),
+            operation: None,
+        })))
     }
 
     fn feed_replay(&mut self) {
@@ -206,7 +229,12 @@ impl Driver {
             Done::Request(request, response) => {
                 self.requests -= 1;
                 match response {
-                    Some(Sent { response, filtered }) => {
+                    Some(Sent {
+                        response,
+                        filtered,
+                        skipped_rows,
+                    }) => {
+                        self.skipped_rows += skipped_rows;
                         self.forwarder.count_filtered(filtered);
                         self.forwarder.handle_response(
                             clock::now(),

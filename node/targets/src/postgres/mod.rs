@@ -1,7 +1,9 @@
 //! Inserts messages and events into a PostgreSQL table.
 //!
-//! A batch is one statement, and the message ID is the table's primary key, so a repeated message is stored once.
+//! A batch is one statement without a conflict clause, which would also skip rows that are no repeats. After a conflict, the
+//! batch is inserted again in a way that skips only the rows whose event ID the table has.
 
+mod conflict;
 mod connection;
 mod limited_stream;
 mod own_columns;
@@ -14,12 +16,17 @@ mod verifier;
 
 use std::{
     fmt,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
 };
 
 use futures_util::future::BoxFuture;
 use mainstay_core::forwarding::{Message, Response, TargetFault, TargetLimits};
 use mainstay_proto::mainstay::v1::PostgresTarget;
+use tokio::time::Instant;
 use tokio_postgres::{
     error::{DbError, SqlState},
     types::Type,
@@ -27,6 +34,7 @@ use tokio_postgres::{
 
 pub(crate) use self::own_columns::{check_row, unmatched_fields};
 use self::{
+    conflict::{Conflict, is_conflict, is_same_conflict, refuses_clause},
     connection::{Connection, Error},
     own_columns::{Column, OwnColumns},
     server::Server,
@@ -40,6 +48,8 @@ pub(crate) const LIMITS: TargetLimits = TargetLimits {
     request_bytes: 1 << 20,
 };
 
+/// How long a request inserts single rows before it reports its progress.
+const SINGLE_ROWS_TIME: Duration = Duration::from_secs(3);
 const HAS_STANDBY: &str = "SELECT WHERE current_setting('synchronous_standby_names', true) <> ''";
 /// A transaction that writes to the WAL and to no table. Every user may call the function by default.
 const AWAIT_STANDBY: &str = "SELECT pg_logical_emit_message(true, 'mainstay', ''::text)";
@@ -51,10 +61,20 @@ pub(crate) struct Postgres {
     context: SinkContext,
     /// A request takes the connection out, so dropping the request closes it.
     idle: Mutex<Option<Connection>>,
+    /// See [`Sink::take_skipped_rows`].
+    skipped_rows: AtomicU64,
 }
 
-/// The number of new rows, unless some messages cannot be rows.
-type Inserted = Result<u64, Unsendable>;
+/// An error if some messages cannot be rows.
+type Inserted = Result<Progress, Unsendable>;
+
+#[derive(Debug, Default)]
+struct Progress {
+    /// How many of the first messages the server has confirmed.
+    confirmed: usize,
+    /// How many of the confirmed messages added no row.
+    skipped: u64,
+}
 
 impl Postgres {
     pub(crate) fn new(
@@ -71,6 +91,7 @@ impl Postgres {
             table,
             context,
             idle: Mutex::new(None),
+            skipped_rows: AtomicU64::new(0),
         })
     }
 
@@ -92,9 +113,14 @@ impl Postgres {
         mut connection: Connection,
         messages: &[Message],
     ) -> Result<Inserted, Error> {
-        let mut result = self.insert(&mut connection, messages).await;
-        if matches!(result, Ok(Ok(0))) {
-            result = self.await_standby(&mut connection).await.map(|()| Ok(0));
+        let mut result = match self.insert(&mut connection, messages, "").await {
+            Err(Error::Statement(error)) if is_conflict(&error) && self.sends_event_id() => {
+                Box::pin(self.skip_repeats(&mut connection, messages, error)).await
+            }
+            result => result,
+        };
+        if matches!(&result, Ok(Ok(progress)) if progress.skipped > 0) {
+            result = self.await_standby(&mut connection).await.and(result);
         }
         // After any other error, a new connection may reach another server, such as a promoted standby.
         if result.as_ref().err().is_none_or(is_rejection) && connection.is_reusable() {
@@ -103,15 +129,74 @@ impl Postgres {
         result
     }
 
+    fn sends_event_id(&self) -> bool {
+        self.own_columns
+            .as_ref()
+            .is_none_or(OwnColumns::has_event_id)
+    }
+
+    /// Inserts the messages again after their insert has failed with the conflict `error`.
+    async fn skip_repeats(
+        &self,
+        connection: &mut Connection,
+        messages: &[Message],
+        error: Box<DbError>,
+    ) -> Result<Inserted, Error> {
+        let conflict = Conflict::examine(connection, &self.server, &self.table, &error).await?;
+        if let Some(clause) = &conflict.clause {
+            match self.insert(connection, messages, clause).await {
+                Err(Error::Statement(refusal)) if refuses_clause(&refusal) => {}
+                result => return result,
+            }
+        }
+        if !conflict.is_repeat {
+            return Err(Error::Statement(error));
+        }
+        self.insert_singly(connection, messages, &error).await
+    }
+
+    /// Inserts the first messages with one statement each, and skips those that fail as `repeat` did. Another error ends the
+    /// request, so that the next one begins with that message.
+    async fn insert_singly(
+        &self,
+        connection: &mut Connection,
+        messages: &[Message],
+        repeat: &DbError,
+    ) -> Result<Inserted, Error> {
+        let (mut all, deadline) = (Progress::default(), Instant::now() + SINGLE_ROWS_TIME);
+        for message in messages.chunks(1) {
+            match self.insert(connection, message, "").await {
+                Ok(Ok(one)) => all.skipped += one.skipped,
+                Err(Error::Statement(error)) if is_same_conflict(&error, repeat) => {
+                    all.skipped += 1;
+                }
+                Ok(Err(_)) | Err(Error::Statement(_)) if all.confirmed > 0 => break,
+                result => return result,
+            }
+            all.confirmed += 1;
+            if Instant::now() >= deadline || !connection.is_reusable() {
+                break;
+            }
+        }
+        Ok(Ok(all))
+    }
+
     async fn insert(
         &self,
         connection: &mut Connection,
         messages: &[Message],
+        on_conflict: &str,
     ) -> Result<Inserted, Error> {
-        match &self.own_columns {
-            Some(own) => Box::pin(self.insert_own(connection, own, messages)).await,
-            None => self.insert_messages(connection, messages).await.map(Ok),
-        }
+        let rows = match &self.own_columns {
+            Some(own) => Box::pin(self.insert_own(connection, own, messages, on_conflict)).await?,
+            None => Ok(self
+                .insert_messages(connection, messages, on_conflict)
+                .await?),
+        };
+        Ok(rows.map(|rows| Progress {
+            confirmed: messages.len(),
+            skipped: (messages.len() as u64).saturating_sub(rows),
+        }))
     }
 
     /// It reads the columns each time, since the table can be altered at any time.
@@ -120,7 +205,8 @@ impl Postgres {
         connection: &mut Connection,
         own: &OwnColumns,
         messages: &[Message],
-    ) -> Result<Inserted, Error> {
+        on_conflict: &str,
+    ) -> Result<Result<u64, Unsendable>, Error> {
         let (server, table) = (&self.server, self.table.to_string());
         let described = connection
             .query(server, own_columns::DESCRIBE, &[(&table, Type::TEXT)])
@@ -145,7 +231,7 @@ impl Postgres {
             Ok(rows) => rows,
             Err(unsendable) => return Ok(Err(unsendable)),
         };
-        let insert = own.insert(&self.table, &columns);
+        let insert = own.insert(&self.table, &columns, on_conflict);
         connection
             .execute(server, &insert, &[(&rows, Type::TEXT)])
             .await
@@ -157,14 +243,13 @@ impl Postgres {
         &self,
         connection: &mut Connection,
         messages: &[Message],
+        on_conflict: &str,
     ) -> Result<u64, Error> {
         let records = rows::decode(&self.context.integration, messages);
         let columns = rows::Columns::new(&self.context.integration, &records);
         let (server, parameters) = (&self.server, columns.parameters());
-        match connection
-            .execute(server, self.table.insert(), &parameters)
-            .await
-        {
+        let insert = self.table.insert(on_conflict);
+        match connection.execute(server, &insert, &parameters).await {
             Err(Error::Statement(error)) if *error.code() == SqlState::UNDEFINED_TABLE => {}
             result => return result,
         }
@@ -174,9 +259,7 @@ impl Postgres {
             Err(Error::Statement(error)) => return Err(Error::CreateTable(error)),
             Err(error) => return Err(error),
         }
-        connection
-            .execute(server, self.table.insert(), &parameters)
-            .await
+        connection.execute(server, &insert, &parameters).await
     }
 
     /// An earlier attempt may have committed the rows on the primary alone, and an insert that writes nothing does not
@@ -203,13 +286,20 @@ impl Sink for Postgres {
     fn send<'a>(&'a self, messages: &'a [Message]) -> BoxFuture<'a, Response> {
         Box::pin(async move {
             match self.deliver(messages).await {
-                Ok(Ok(_)) => Response::Delivered,
+                Ok(Ok(Progress { confirmed, skipped })) => {
+                    self.skipped_rows.fetch_add(skipped, Ordering::Relaxed);
+                    Response::Delivered.of_first(confirmed, messages.len())
+                }
                 Ok(Err(unsendable)) => unsendable.into(),
                 Err(error) if is_rejection(&error) => Response::Rejected(error.to_string()),
                 Err(error) if may_be_of_row(&error) => Response::Deferred(error.to_string()),
                 Err(error) => TargetFault::new(error).into(),
             }
         })
+    }
+
+    fn take_skipped_rows(&self) -> u64 {
+        self.skipped_rows.swap(0, Ordering::Relaxed)
     }
 
     fn test<'a>(&'a self, sample: &'a Message) -> BoxFuture<'a, Result<String, String>> {
@@ -221,14 +311,16 @@ impl Sink for Postgres {
             };
             let inserted = async {
                 let mut connection = Connection::open(&self.server).await?;
-                self.insert(&mut connection, messages).await
+                self.insert(&mut connection, messages, "").await
             };
             match inserted.await.map(Result::unwrap_or_default) {
                 Ok(_) if self.own_columns.is_some() => {
                     Ok(format!("can insert these columns into {}", self.table))
                 }
-                Ok(1) => Ok(format!("inserted 1 row into {}", self.table)),
-                Ok(rows) => Ok(format!("inserted {rows} rows into {}", self.table)),
+                Ok(Progress { skipped: 0, .. }) => {
+                    Ok(format!("inserted 1 row into {}", self.table))
+                }
+                Ok(_) => Ok(format!("inserted 0 rows into {}", self.table)),
                 Err(error) => Err(error.to_string()),
             }
         })

@@ -38,8 +38,6 @@ pub(super) const FIND_OBSTACLE: &str = "SELECT CASE \
     WHEN row_security_active(own.oid) AND NOT EXISTS \
     (SELECT FROM pg_catalog.pg_policy WHERE polrelid = own.oid AND polcmd IN ('a', '*') AND polpermissive) \
     THEN 'it has row security, but no policy for INSERT' \
-    WHEN EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = own.oid AND NOT indimmediate) \
-    THEN 'it has a deferrable constraint, which ON CONFLICT does not support' \
     WHEN $2 AND EXISTS (SELECT FROM pg_catalog.pg_attribute JOIN pg_catalog.pg_type ON pg_type.oid = atttypid \
     WHERE attrelid = own.oid AND attname = 'event_id' AND typcategory IN ('B', 'D', 'N')) \
     THEN 'its column event_id cannot hold a UUID' \
@@ -109,7 +107,7 @@ impl OwnColumns {
     }
 
     /// Its parameter is [`Self::rows`]. The server reports a column that is missing.
-    pub(super) fn insert(&self, table: &Table, columns: &[Column]) -> String {
+    pub(super) fn insert(&self, table: &Table, columns: &[Column], on_conflict: &str) -> String {
         let definitions = self.names.iter().map(|name| {
             let type_name = find(columns, name).map_or(Some("text"), |it| it.type_name.as_deref());
             Some(format!("\"{name}\" {}", type_name?))
@@ -123,7 +121,7 @@ impl OwnColumns {
             None => format!("jsonb_populate_recordset(NULL::{table}, $1::jsonb)"),
         };
         let list = format!("\"{}\"", self.names.join("\", \""));
-        format!("INSERT INTO {table} ({list}) SELECT {list} FROM {source} ON CONFLICT DO NOTHING")
+        format!("INSERT INTO {table} ({list}) SELECT {list} FROM {source} {on_conflict}")
     }
 
     /// A JSON array with an object for each message. Other fields are left out, since PostgreSQL would parse them too.

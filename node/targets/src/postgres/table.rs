@@ -20,18 +20,16 @@ pub(super) const COLUMNS: &str = "(
   details     jsonb
 )";
 
-/// Its parameters are [`super::rows::Columns::parameters`]. Without a conflict target it needs no SELECT permission, and
-/// fits a partitioned table, whose primary key has more columns.
+/// The parameters are [`super::rows::Columns::parameters`].
 const INSERT: &str = "(resource_id, event_id, created_at, event, device_id, client_id, topic, qos, payload, details) \
     SELECT $1, event_id, created_at, event, device_id, client_id, topic, qos, payload, details::jsonb \
     FROM unnest($2, $3, $4, $5, $6, $7, $8, $9, $10) WITH ORDINALITY \
     AS batch (event_id, created_at, event, device_id, client_id, topic, qos, payload, details, n) \
-    ORDER BY n ON CONFLICT DO NOTHING";
+    ORDER BY n";
 
 #[derive(Debug)]
 pub(super) struct Table {
     quoted: String,
-    insert: String,
 }
 
 impl Table {
@@ -45,12 +43,11 @@ impl Table {
         }
         parts.iter().copied().try_for_each(check_name)?;
         let quoted = format!("\"{}\"", parts.join("\".\""));
-        let insert = format!("INSERT INTO {quoted} {INSERT}");
-        Ok(Self { quoted, insert })
+        Ok(Self { quoted })
     }
 
-    pub(super) fn insert(&self) -> &str {
-        &self.insert
+    pub(super) fn insert(&self, on_conflict: &str) -> String {
+        format!("INSERT INTO {self} {INSERT} {on_conflict}")
     }
 
     pub(super) fn create(&self) -> String {

@@ -179,14 +179,9 @@ impl Sink for Webhook {
                 Err(unsendable) => return unsendable.into(),
             };
             match self.post(body).await {
-                Ok(reply) if reply.status.is_success() && count < messages.len() => {
-                    Response::Partial {
-                        delivered: (0..count).collect(),
-                        rejected: Vec::new(),
-                        fault: None,
-                    }
-                }
-                Ok(reply) => reply.outcome(&self.scrubber, unix_time()),
+                Ok(reply) => reply
+                    .outcome(&self.scrubber, unix_time())
+                    .of_first(count, messages.len()),
                 Err(PostError::Connect(error)) => TargetFault::new(error).into(),
                 Err(PostError::NoResponse(error)) => Response::Deferred(error),
             }

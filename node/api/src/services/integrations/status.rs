@@ -86,6 +86,7 @@ pub(super) async fn read(
         dead_letters: signed(dead_letters.pending()),
         delivered: signed(status.delivered),
         filtered: signed(state.integrations().filtered(spool)),
+        skipped_rows: signed(state.integrations().skipped_rows(spool)),
         dropped: signed(status.dropped),
         blocking_message: signed(blocking.map_or(0, |offset| offset + 1)),
         dead_letters_full: state.are_dead_letters_full(spool),

@@ -162,6 +162,10 @@ fn describe_status(status: &IntegrationStatus, integration: &Integration, name: 
         0 if integration.transform.is_empty() => String::new(),
         count => count.to_string(),
     };
+    let skipped_rows = match status.skipped_rows {
+        0 => String::new(),
+        count => format!("{count}, as repeats or by a trigger or rule"),
+    };
     let mut replay = status.replay.iter().flat_map(describe_replay);
     let lines = [
         ("state:", state),
@@ -174,6 +178,7 @@ fn describe_status(status: &IntegrationStatus, integration: &Integration, name: 
         ("replayed:", replay.next().unwrap_or_default()),
         ("dead letters:", status.dead_letters.to_string()),
         ("delivered:", status.delivered.to_string()),
+        ("skipped rows:", skipped_rows),
         ("filtered:", filtered),
         ("dropped:", status.dropped.to_string()),
     ];

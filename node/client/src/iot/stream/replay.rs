@@ -78,6 +78,7 @@ impl Replay {
         let stream: Stream = api.query(STREAMS, "Get", &get).await?;
 
         position::note_start_before_creation(&stream, self.from);
+        let before = read_status(session, &request.integration_id).await?;
         let started: StreamReplay = api.change(STREAMS, "StartReplay", &request).await?;
         for warning in &started.warnings {
             note(&format!("warning: {warning}"));
@@ -92,8 +93,14 @@ impl Replay {
         note(&format!(
             "the replay continues if this command is interrupted; `mainstay integration cancel-replay {name}` stops it"
         ));
-        let ended = wait(session, &request.integration_id, &started).await?;
+        let (ended, skipped_rows) = wait(session, &request.integration_id, &started).await?;
         print(session, &ended)?;
+        if skipped_rows > before.skipped_rows {
+            note(&format!(
+                "the table skipped {} during the replay, as repeats or by a trigger or rule",
+                counted(skipped_rows - before.skipped_rows, "row")
+            ));
+        }
         failure(&ended, started.start_dropped, name)
             .map_or(Ok(()), |text| Err(Error::Incomplete(text)))
     }
@@ -128,17 +135,13 @@ fn failure(replay: &StreamReplay, is_start_dropped: bool, integration: &str) -> 
 }
 
 /// Shows the progress on standard error until the replay has ended or is blocked, and its messages have left the backlog or stay there.
+/// Also returns the integration's count of skipped rows at that time.
 async fn wait(
     session: &Session<'_>,
     integration_id: &str,
     started: &StreamReplay,
-) -> Result<StreamReplay, Error> {
-    let fetch = || async move {
-        let request = vec![("integration_id", fields::text(integration_id))];
-        let service = Kind::Integration.service();
-        let status = Box::pin(session.api().call(service, "GetStatus", request)).await?;
-        fields::typed::<IntegrationStatus>(&status).map_err(Error::from)
-    };
+) -> Result<(StreamReplay, i64), Error> {
+    let fetch = || read_status(session, integration_id);
     let (mut shown, mut shown_at) = (String::new(), Instant::now());
     let (mut pending, mut moved_at) = (0, Instant::now());
     loop {
@@ -160,7 +163,7 @@ async fn wait(
             _ => false,
         };
         if !goes_on {
-            return Ok(replay);
+            return Ok((replay, status.skipped_rows));
         }
         // A replay waits for the backlog to shrink.
         let line = describe_replay(&replay).join("; ")
@@ -177,6 +180,16 @@ async fn wait(
         }
         tokio::time::sleep(POLL).await;
     }
+}
+
+async fn read_status(
+    session: &Session<'_>,
+    integration_id: &str,
+) -> Result<IntegrationStatus, Error> {
+    let request = vec![("integration_id", fields::text(integration_id))];
+    let service = Kind::Integration.service();
+    let status = Box::pin(session.api().call(service, "GetStatus", request)).await?;
+    fields::typed::<IntegrationStatus>(&status).map_err(Error::from)
 }
 
 fn print(session: &Session<'_>, replay: &StreamReplay) -> Result<(), Error> {

@@ -258,7 +258,8 @@ impl ObjectKey {
             | IntegrationEdit::PurgeDeadLetters { .. }
             | IntegrationEdit::ReplayDeadLetters { .. }
             | IntegrationEdit::SkipMessages { .. }
-            | IntegrationEdit::SetProtocol { .. } => Vec::new(),
+            | IntegrationEdit::SetProtocol { .. }
+            | IntegrationEdit::CountSkippedRows { .. } => Vec::new(),
         }
     }
 

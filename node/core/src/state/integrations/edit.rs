@@ -65,6 +65,11 @@ pub enum IntegrationEdit {
         id: ResourceId,
         protocol: Arc<str>,
     },
+    /// The forwarding node tells how many more rows the target's table has skipped. From feature level 11.
+    CountSkippedRows {
+        id: ResourceId,
+        rows: u64,
+    },
 }
 
 impl IntegrationEdit {
@@ -83,7 +88,10 @@ impl IntegrationEdit {
                 offsets, records, ..
             } => offsets.len() * 20 + records.data.len(),
             Self::SetProtocol { protocol, .. } => protocol.len(),
-            Self::SetPaused { .. } | Self::Delete { .. } | Self::DeleteConnection { .. } => 0,
+            Self::SetPaused { .. }
+            | Self::Delete { .. }
+            | Self::DeleteConnection { .. }
+            | Self::CountSkippedRows { .. } => 0,
         }
     }
 

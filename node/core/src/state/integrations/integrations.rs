@@ -27,6 +27,8 @@ pub struct Integrations {
     protocols: OrdMap<SpoolId, Arc<str>>,
     /// Messages for which the transform had no result, if there were any.
     filtered: OrdMap<SpoolId, u64>,
+    /// Rows that the target's table confirmed and did not add, if there were any.
+    skipped_rows: OrdMap<SpoolId, u64>,
     /// The wall clock that a node told last. It dates the events, wills and presence changes of apply, and decides nothing.
     wall_clock: WallTime,
     /// How many were ever created.
@@ -49,6 +51,8 @@ pub enum Record {
     /// From feature level 8, as the next one.
     Protocol(SpoolId, Arc<str>),
     Filtered(SpoolId, u64),
+    /// From feature level 11.
+    SkippedRows(SpoolId, u64),
 }
 
 impl IntegrationRoutes {
@@ -138,6 +142,10 @@ impl Integrations {
         self.filtered.get(&spool).copied().unwrap_or(0)
     }
 
+    pub fn skipped_rows(&self, spool: SpoolId) -> u64 {
+        self.skipped_rows.get(&spool).copied().unwrap_or(0)
+    }
+
     /// Oldest first.
     pub fn of_space(&self, space: &SpaceId) -> &[Arc<Integration>] {
         self.routes.of(space)
@@ -211,6 +219,10 @@ impl Integrations {
         }
     }
 
+    pub(crate) fn count_skipped_rows(&mut self, spool: SpoolId, rows: u64) {
+        *self.skipped_rows.entry(spool).or_default() += rows;
+    }
+
     pub(crate) fn update_status(
         &mut self,
         spool: SpoolId,
@@ -243,6 +255,7 @@ impl Integrations {
         self.ids.remove(&integration.id);
         self.protocols.remove(&spool);
         self.filtered.remove(&spool);
+        self.skipped_rows.remove(&spool);
         self.remove_route(integration.space, spool);
     }
 
@@ -289,12 +302,15 @@ impl Integrations {
         let protocols = protocols.map(|(spool, text)| Record::Protocol(*spool, Arc::clone(text)));
         let filtered = self.filtered.iter();
         let filtered = filtered.map(|(spool, messages)| Record::Filtered(*spool, *messages));
+        let skipped = self.skipped_rows.iter();
+        let skipped = skipped.map(|(spool, rows)| Record::SkippedRows(*spool, *rows));
         totals
             .into_iter()
             .chain(connections)
             .chain(integrations)
             .chain(protocols)
             .chain(filtered)
+            .chain(skipped)
     }
 
     /// # Errors
@@ -323,6 +339,11 @@ impl Integrations {
                 self.of_spool(spool)
                     .ok_or("a count of filtered messages follows its integration")?;
                 self.count_filtered(spool, messages);
+            }
+            Record::SkippedRows(spool, rows) => {
+                self.of_spool(spool)
+                    .ok_or("a count of skipped rows follows its integration")?;
+                self.count_skipped_rows(spool, rows);
             }
         }
         Ok(())

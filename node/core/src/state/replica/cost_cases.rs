@@ -708,6 +708,12 @@ fn integration_edits() -> Cases<IntegrationEdit> {
                 protocol: "5".into(),
             }
         }),
+        ("count skipped rows", |_| {
+            IntegrationEdit::CountSkippedRows {
+                id: id("hown"),
+                rows: 1,
+            }
+        }),
         ("set a connection", |_| {
             IntegrationEdit::SetConnection(stream_connection("folder", "db"))
         }),

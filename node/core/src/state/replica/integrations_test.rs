@@ -649,6 +649,20 @@ fn filtered_messages_are_not_delivered_and_their_count_is_in_snapshots() {
 }
 
 #[test]
+fn the_count_of_skipped_rows_is_in_snapshots() {
+    let mut scenario = Scenario::new();
+    let (spool, id) = (scenario.plain("table"), id("table"));
+    for rows in [2, 3] {
+        scenario.edit(IntegrationEdit::CountSkippedRows { id, rows });
+    }
+    let read = Replica::read_snapshot(&scenario.log.replica.write_snapshot()).unwrap();
+    assert_eq!(read.integrations().skipped_rows(spool), 5);
+
+    scenario.edit(IntegrationEdit::Delete { id });
+    assert_eq!(scenario.log.replica.integrations().skipped_rows(spool), 0);
+}
+
+#[test]
 fn no_republishing_integration_takes_a_republished_message() {
     let mut scenario = Scenario::new();
     let mut create = |name, field: u8| {

@@ -197,6 +197,10 @@ impl Replica {
                 let spool = self.integration(id)?.spool;
                 self.integrations.set_protocol(spool, Arc::clone(protocol));
             }
+            IntegrationEdit::CountSkippedRows { id, rows } => {
+                let spool = self.integration(id)?.spool;
+                self.integrations.count_skipped_rows(spool, *rows);
+            }
             IntegrationEdit::SetConnection(connection) => {
                 self.integrations
                     .set_connection(Arc::new(connection.clone()));

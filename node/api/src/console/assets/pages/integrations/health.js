@@ -16,6 +16,7 @@ export function healthFigures({ transform }, status) {
   const size = `${bytes(status.backlogBytes)} of ${bytes(status.backlogLimitBytes)}`;
   return figures([
     { label: "Delivered", value: count(status.delivered), detail: "since it was created" },
+    ...(status.skippedRows ? [{ label: "Skipped rows", value: count(status.skippedRows), detail: "as repeats, or by a trigger" }] : []),
     ...(transform || status.filtered ? [{ label: "Filtered", value: count(status.filtered), detail: "without a result" }] : []),
     { label: "Backlog", value: count(status.backlogMessages), detail: size },
     { label: "Oldest message", value: duration(status.backlogAge), detail: "in the backlog" },

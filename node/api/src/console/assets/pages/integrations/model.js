@@ -35,6 +35,7 @@ import { badge } from "../../ui/layout.js";
  * @property {boolean} [holdsPublishers]
  * @property {string} [deadLetters]
  * @property {string} [delivered]
+ * @property {string} [skippedRows]
  * @property {string} [filtered]
  * @property {string} [dropped]
  * @property {boolean} [deadLettersFull]
