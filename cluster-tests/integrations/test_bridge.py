@@ -419,7 +419,7 @@ def test_a_disabled_device_loses_its_messages_and_a_disabled_registry_none(clust
     remote.publish(disabled.topic, "dropped")
     remote.publish(other.topic, "first")
     until("both are acknowledged", lambda: relay.to_broker[PUBACK] == 2, WAIT)
-    assert refused_inbound(cluster) == before + 1
+    assert (refused_inbound(cluster), integration.status().dead_letters) == (before + 1, 0)
 
     cluster.iot("registry", "disable", registry.id)
     remote.publish(other.topic, "second")
@@ -473,16 +473,74 @@ def test_a_message_beyond_the_retained_limit_reaches_a_group_once(mosquitto):
     (BRIDGE_311, "in/wildcard", 0, {}),
     (BRIDGE_311, "in/a", 17 << 20, {}),
 ], ids=["property", "topic", "size"])
-def test_an_invalid_inbound_message_is_dropped_and_counted(cluster, broker, mosquitto, closing, level, topic, size, properties):
+def test_an_invalid_inbound_message_becomes_a_dead_letter(cluster, broker, mosquitto, closing, level, topic, size, properties):
     relay, subscriber = closing(MqttRelay(mosquitto.address, REFUSED[level])), subscribed(broker.client(), "#")
     relay.replaces[b"wildcard"] = b"answer/#"
-    wait_subscribed(mosquitto, broker.integration("--mqtt", relay.url, "--inbound-topic", "in/#"), "in/#")
+    integration = broker.integration("--mqtt", relay.url, "--inbound-topic", "in/#")
+    wait_subscribed(mosquitto, integration, "in/#")
     remote, before = client5(mosquitto.address), refused_inbound(cluster)
     remote.publish(topic, b"x" * size, **properties)
     remote.publish("in/a", "next")
     assert payloads(subscriber.receive()) == [b"next"]
     until("both are acknowledged", lambda: relay.to_broker[PUBACK] == 2, WAIT)
     assert (refused_inbound(cluster), relay.levels) == (before + 1, [level])
+    (letter,) = integration.dead_letters()
+    assert letter["error"].startswith("cannot read an inbound message") and b"in/" in base64.b64decode(letter["payload"])
+
+    integration.cli("dead-letters replay")
+    assert integration.wait_drained().delivered == 0
+    assert [again["error"] for again in integration.dead_letters()] == [letter["error"]]
+
+
+def test_what_cannot_be_published_becomes_a_dead_letter_whose_replay_stays_here(cluster, registry, mosquitto, closing):
+    relay, device = closing(MqttRelay(mosquitto.address)), registry.device()
+    backend, absent = subscribed(registry.client(), "$devices/#"), "are" + device.id[:2:-1]
+    integration = registry.integration(
+        "--mqtt", relay.url, "--local-prefix", "$devices/", "--remote-prefix", "devices/", "--inbound-topic", "$devices/+/events",
+        "--mqtt-topic", "#", "--transform", '.payload = "transformed"')
+    wait_subscribed(mosquitto, integration, "devices/+/events")
+    remote, sent = remote_client(mosquitto), {absent: b"early", device.id: b"x" * 270_000}
+    for device_id, payload in sent.items():
+        remote.publish(f"devices/{device_id}/events", payload)
+    until("both are acknowledged", lambda: relay.to_broker[PUBACK] == 2, WAIT)
+    sizes = {letter["mqttTopic"]: int(letter["payloadBytes"]) for letter in integration.dead_letters()}
+    assert sizes == {f"$devices/{device_id}/events": len(payload) for device_id, payload in sent.items()}
+
+    items = [{"device": {"id": absent, "registryId": registry.id, "name": "imported"}}]
+    code, body = new_api(cluster).call("POST", "/mainstay/v1/fleet:import", {"items": items})
+    assert code == 200 and "CREATED" in json.dumps(body), body
+    # The backlog gets outbound messages on both sides of the dead letters.
+    integration.cli("pause")
+    device.publish(["before"])
+    integration.cli("dead-letters replay")
+    device.publish(["after"])
+    integration.cli("resume")
+    status = integration.wait_drained()
+    assert payloads(backend.receive(3)) == [b"before", b"after", b"early"]
+    assert (status.delivered, relay.to_broker[PUBLISH]) == (3, 2)
+    assert [letter["error"] for letter in integration.dead_letters()] == [
+        "cannot publish an inbound message: the payload exceeds the limit"]
+
+
+def test_inbound_messages_wait_while_full_dead_letters_hold(registry, mosquitto, closing):
+    relay, device, count = closing(MqttRelay(mosquitto.address)), registry.device(), 7
+    integration = registry.integration("--mqtt", relay.url, "--inbound-topic", "$devices/+/events",
+                                       "--backlog-limit", "1MiB", "--full-backlog", "hold")
+    wait_subscribed(mosquitto, integration, "$devices/+/events")
+    backend, remote, other = subscribed(registry.client(), "$devices/#"), remote_client(mosquitto), registry.device()
+    for _ in range(count):
+        remote.publish(device.topic, b"x" * 270_000)
+    integration.wait_error("the dead letters are full")
+    remote.publish(other.topic, "passes")
+    assert payloads(backend.receive()) == [b"passes"]
+    # The fourth has exceeded the limit.
+    until("the dead letters are acknowledged", lambda: relay.to_broker[PUBACK] >= 4, WAIT)
+    assert (integration.status().dead_letters, relay.to_broker[PUBACK]) == (4, 4)
+
+    integration.cli("dead-letters purge")
+    until("all are acknowledged", lambda: relay.to_broker[PUBACK] == count + 1, WAIT)
+    status = integration.status()
+    assert (status.dead_letters, status.dropped) == (count - 4, 0)
 
 
 # --- Remotes with limits

@@ -25,6 +25,7 @@ pub use bridge::MqttServer;
 pub use kinds::{
     DeliveryDefaults, check, decode, defaults, destination, encode, limits, open, setting_of_0_4,
 };
+pub use republish::{Republisher, inbound_refusal};
 pub use result_rules::{check_result, result_warnings};
 pub use sink::{
     InboundMessage, InvalidTarget, LocalNode, Postponed, Sink, SinkContext, Unpublished,

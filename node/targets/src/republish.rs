@@ -1,4 +1,5 @@
-//! Publishes the results of a transform in the integration's own registry or broker, with the permissions of a bridge.
+//! Publishes in the integration's own registry or broker, with the permissions of a bridge: the results of a transform, and the
+//! replayed dead letters of inbound messages.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -9,6 +10,7 @@ use mainstay_core::{
     ids::SpaceId,
     protocol::codec::QoS,
     shard::{ApiPublishError, InboundAction, Original},
+    state::integrations::IntegrationRecord,
 };
 use tokio::{
     sync::{Mutex, SetOnce},
@@ -33,12 +35,19 @@ const RATE_WAIT: Duration = Duration::from_secs(3);
 const RATE_LIMITED: Postponed = Postponed(InboundAction::OVER_QUOTA);
 
 #[derive(Debug)]
-pub(crate) struct Republisher {
+pub struct Republisher {
     space: SpaceId,
+    source: Source,
     /// Set by `run`.
     node: SetOnce<Arc<dyn LocalNode>>,
     /// Held by the one message that polls a rate limit.
     rate_turn: Mutex<()>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Source {
+    Transform,
+    Inbound,
 }
 
 /// What became of the messages of one key, by index.
@@ -53,7 +62,18 @@ impl Republisher {
     pub(crate) fn new(space: SpaceId) -> Self {
         Self {
             space,
+            source: Source::Transform,
             node: SetOnce::new(),
+            rate_turn: Mutex::new(()),
+        }
+    }
+
+    /// For the records for which [`IntegrationRecord::is_inbound_of`] holds. It needs no call of [`Sink::run`].
+    pub fn of_inbound(space: SpaceId, node: Arc<dyn LocalNode>) -> Self {
+        Self {
+            space,
+            source: Source::Inbound,
+            node: SetOnce::new_with(Some(node)),
             rate_turn: Mutex::new(()),
         }
     }
@@ -84,13 +104,14 @@ impl Republisher {
                     username: record.username.to_owned(),
                     is_replayed: record.replay().is_some(),
                 })),
+                read_error: None,
             };
             match self.publish_paced(&**node, &mut message, deadline).await {
                 Ok(()) => progress.delivered.push(index),
                 Err(Unpublished::Refused(error)) => {
                     progress
                         .rejected
-                        .push((index, refusal(self.space, record.topic, error)));
+                        .push((index, self.describe(&record, error)));
                 }
                 Err(Unpublished::Postponed(postponed)) => {
                     progress.postponed = Some(postponed);
@@ -99,6 +120,15 @@ impl Republisher {
             }
         }
         progress
+    }
+
+    fn describe(&self, record: &IntegrationRecord<'_>, error: ApiPublishError) -> String {
+        match (self.source, record.failure) {
+            (Source::Transform, _) => refusal(self.space, record.topic, error),
+            // An unreadable packet has no topic, and only its first error says why.
+            (Source::Inbound, Some(first)) if record.topic.is_empty() => first.error.to_owned(),
+            (Source::Inbound, _) => inbound_refusal(self.space, error),
+        }
     }
 
     async fn publish_paced(
@@ -123,8 +153,25 @@ impl Republisher {
 
 /// The error of a dead letter.
 pub(crate) fn refusal(space: SpaceId, topic: &str, error: ApiPublishError) -> String {
-    let problem = match (error, space) {
-        _ if topic.is_empty() => return NO_TOPIC.to_owned(),
+    if topic.is_empty() {
+        return NO_TOPIC.to_owned();
+    }
+    format!(
+        "cannot republish a result: {topic:?}: {}",
+        problem(space, error)
+    )
+}
+
+/// The error of the dead letter of an inbound message.
+pub fn inbound_refusal(space: SpaceId, error: ApiPublishError) -> String {
+    format!(
+        "cannot publish an inbound message: {}",
+        problem(space, error)
+    )
+}
+
+fn problem(space: SpaceId, error: ApiPublishError) -> String {
+    match (error, space) {
         (ApiPublishError::Denied, SpaceId::Broker(_)) => {
             "expected a topic that does not begin with $".to_owned()
         }
@@ -133,8 +180,7 @@ pub(crate) fn refusal(space: SpaceId, topic: &str, error: ApiPublishError) -> St
              events and state".to_owned()
         }
         _ => error.to_string(),
-    };
-    format!("cannot republish a result: {topic:?}: {problem}")
+    }
 }
 
 impl Sink for Republisher {

@@ -51,7 +51,7 @@ pub trait LocalNode: fmt::Debug + Send + Sync {
     fn set_protocol(&self, _protocol: &'static str) {}
 
     /// One attempt to publish in the integration's registry or broker. Returns when a PUBACK would be sent, or when the
-    /// message is dropped, counted and logged. Attempts for one topic must not overlap, or their order is lost.
+    /// message is a committed dead letter or dropped. Attempts for one topic must not overlap, or their order is lost.
     ///
     /// # Errors
     /// The node cannot take the message now. The next attempt must be with the message as this one has left it.
@@ -60,7 +60,7 @@ pub trait LocalNode: fmt::Debug + Send + Sync {
         message: &'a mut InboundMessage,
     ) -> BoxFuture<'a, Result<(), Postponed>>;
 
-    /// As [`Self::publish`], but it drops nothing.
+    /// As [`Self::publish`], but it drops nothing and makes no dead letter.
     ///
     /// # Errors
     /// The message was not published.
@@ -93,6 +93,8 @@ pub struct InboundMessage {
     pub is_spooled: bool,
     /// As in [`mainstay_core::shard::Bridged`].
     pub original: Option<Arc<Original>>,
+    /// Why the packet cannot be read. The message then has no topic, and the packet as its payload.
+    pub read_error: Option<String>,
 }
 
 /// The cause, and the remedy.

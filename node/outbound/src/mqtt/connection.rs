@@ -251,6 +251,11 @@ impl Connection {
     /// Passes over the packet that [`Self::next_packet`] has refused as malformed or too large. `None` unless it is a PUBLISH
     /// at QoS 0, or at QoS 1 with a packet ID.
     pub fn skip_publish(&mut self) -> Option<SkippedPublish> {
+        self.take_publish().map(|(skipped, _)| skipped)
+    }
+
+    /// As [`Self::skip_publish`], with the bytes of the packet that have arrived. Only a packet that is too large can lack some.
+    pub fn take_publish(&mut self) -> Option<(SkippedPublish, &[u8])> {
         let input = &self.input[self.consumed..];
         let first = input
             .first()
@@ -265,13 +270,15 @@ impl Connection {
             QoS::AtMostOnce => None,
             QoS::AtLeastOnce => match number_after_topic(arrived) {
                 Some(id) => Some(PacketId::new(id)?),
-                None => return (arrived.len() < len).then_some(SkippedPublish::Incomplete),
+                None => {
+                    return (arrived.len() < len).then_some((SkippedPublish::Incomplete, arrived));
+                }
             },
             QoS::ExactlyOnce => return None,
         };
         self.skipping = len - arrived.len();
         self.consumed += arrived.len();
-        Some(SkippedPublish::Done(id))
+        Some((SkippedPublish::Done(id), arrived))
     }
 
     /// Writes all queued packets, for as long as that makes progress.

@@ -14,7 +14,7 @@ use mainstay_core::{
 };
 use mainstay_outbound::AddressPolicy;
 use mainstay_targets::{
-    Sink, SinkContext,
+    Republisher, Sink, SinkContext,
     secrets::Scrubber,
     transform::{StoredProgram, Transformer, Workers},
 };
@@ -23,7 +23,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
     cluster::control,
-    integrations::{inbound::Inbound, metrics::RequestCounters, secret_watch::ResolvedTarget},
+    integrations::{
+        inbound::Inbound, inbound_letters::InboundLetters, metrics::RequestCounters,
+        secret_watch::ResolvedTarget,
+    },
     mqtt::shards::Publisher,
     runtime::tasks::clock,
 };
@@ -55,6 +58,8 @@ struct Shared {
     request_bytes: usize,
     /// An error if the target is no longer valid, as after the allow list has changed, or lacks a secret.
     sink: Result<Arc<dyn Sink>, String>,
+    /// Takes the replayed dead letters of inbound messages, also if the target is no longer a bridge.
+    local: Republisher,
     scrubber: Scrubber,
     counters: RequestCounters,
     cancelled: CancellationToken,
@@ -83,11 +88,13 @@ impl TargetConnection {
         let storing = store_protocols(control.clone(), integration.id, protocols);
         let node = Arc::new(Inbound {
             integration: Arc::clone(&integration),
+            dead_letters: InboundLetters::new(control.clone(), integration.spool),
             control,
             publisher,
             errors: error_sender,
             protocol,
         });
+        let local = Republisher::of_inbound(integration.space, node.clone());
         let running = sink.clone();
         let background = Box::pin(async move {
             if let Ok(sink) = &running {
@@ -104,6 +111,7 @@ impl TargetConnection {
             transformer,
             request_bytes: mainstay_targets::limits(&stored).request_bytes,
             sink,
+            local,
             scrubber: target.as_ref().map(Scrubber::new).unwrap_or_default(),
             counters: RequestCounters::of(&stored),
             cancelled: cancelled.clone(),
@@ -155,8 +163,14 @@ impl TargetConnection {
 }
 
 impl Shared {
+    /// Sends the first messages that go in the same direction.
     async fn send(&self, messages: &mut [Message]) -> Sent {
+        let is_inbound = |message: &Message| message.record().is_inbound_of(&self.integration);
+        let (all, is_local) = (messages.len(), messages.first().is_some_and(is_inbound));
+        let turn = messages.iter().position(|one| is_inbound(one) != is_local);
+        let messages = &mut messages[..turn.unwrap_or(all)];
         let (mut response, filtered) = match (&self.sink, &self.transformer) {
+            _ if is_local => (self.local.send(messages).await, 0),
             (Ok(sink), None) => (sink.send(messages).await, 0),
             (Ok(sink), Some(transformer)) => {
                 let limits = (&*self.integration, self.request_bytes);
@@ -167,7 +181,7 @@ impl Shared {
         self.counters.count(&response);
         self.scrub(&mut response);
         Sent {
-            response,
+            response: response.of_first(messages.len(), all),
             filtered,
             skipped_rows: self
                 .sink

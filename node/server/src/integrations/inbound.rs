@@ -4,20 +4,27 @@ use std::{fmt, sync::Arc};
 
 use futures_util::future::BoxFuture;
 use mainstay_core::{
+    ids::{Actor, Principal},
     protocol::codec::QoS,
     shard::{Bridged, InboundAction, Submission},
-    state::integrations::Integration,
+    state::{integrations::Integration, replica::FeatureLevel},
 };
-use mainstay_targets::{InboundMessage, LocalNode, Postponed, Unpublished};
+use mainstay_targets::{InboundMessage, LocalNode, Postponed, Unpublished, inbound_refusal};
 use tokio::sync::watch;
 
-use crate::{cluster::control, integrations::metrics, mqtt::shards::Publisher, runtime::logging};
+use crate::{
+    cluster::control,
+    integrations::{inbound_letters::InboundLetters, metrics},
+    mqtt::shards::Publisher,
+    runtime::logging,
+};
 
 #[derive(Debug)]
 pub(super) struct Inbound {
     pub(super) integration: Arc<Integration>,
     pub(super) control: control::Handle,
     pub(super) publisher: Publisher,
+    pub(super) dead_letters: InboundLetters,
     pub(super) errors: watch::Sender<Option<String>>,
     pub(super) protocol: watch::Sender<&'static str>,
 }
@@ -37,14 +44,20 @@ impl LocalNode for Inbound {
         message: &'a mut InboundMessage,
     ) -> BoxFuture<'a, Result<(), Postponed>> {
         Box::pin(async move {
-            match self.try_publish(message).await {
-                Ok(()) => metrics::count_inbound(true),
-                Err(Unpublished::Refused(error)) => {
-                    self.count_dropped(Some(&message.topic), &error)
-                }
-                Err(Unpublished::Postponed(postponed)) => return Err(postponed),
+            if let Some(error) = &message.read_error {
+                return self.reject(message, error).await;
             }
-            Ok(())
+            match self.try_publish(message).await {
+                Ok(()) => {
+                    metrics::count_inbound(true);
+                    Ok(())
+                }
+                Err(Unpublished::Refused(error)) => {
+                    let error = inbound_refusal(self.integration.space, error);
+                    self.reject(message, &error).await
+                }
+                Err(Unpublished::Postponed(postponed)) => Err(postponed),
+            }
         })
     }
 
@@ -85,6 +98,37 @@ impl LocalNode for Inbound {
 }
 
 impl Inbound {
+    /// Makes a dead letter of a message that cannot be published, or drops it.
+    async fn reject(&self, message: &InboundMessage, error: &str) -> Result<(), Postponed> {
+        let topic = message.topic.as_str();
+        let publisher = Submission::publisher_of(self.integration.space, topic);
+        if !self.keeps_dead_letters_of(publisher) {
+            self.count_dropped(Some(topic), &error);
+            return Ok(());
+        }
+        let device = publisher.actor.device();
+        self.dead_letters.store(message, device, error).await?;
+        metrics::count_inbound(false);
+        if let Some(left_out) = logging::client_line() {
+            let integration = self.integration.id;
+            tracing::warn!(%integration, topic, error, left_out, "a message from a bridge became a dead letter");
+        }
+        Ok(())
+    }
+
+    /// An operator disables a device in order to lose its messages, so they must not fill the dead letters.
+    fn keeps_dead_letters_of(&self, publisher: Principal) -> bool {
+        let state = self.control.state();
+        let registry = Principal {
+            actor: Actor::Registry,
+            ..publisher
+        };
+        let is_device_disabled =
+            state.catalog().is_disabled(&publisher) && !state.catalog().is_disabled(&registry);
+        // A node of release 0.6 would send the replayed dead letter to the remote.
+        !is_device_disabled && state.level() >= FeatureLevel::RELEASE_0_7
+    }
+
     fn submission(&self, message: &InboundMessage) -> Submission {
         let bridged = Bridged {
             spool: Some(self.integration.spool),

@@ -6,6 +6,8 @@ pub mod forecast_metrics;
 pub mod metrics;
 pub mod stream_metrics;
 
+mod inbound_letters;
+
 mod inbound;
 mod replay;
 mod secret_watch;

@@ -6,6 +6,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque, hash_map::Entry},
+    fmt,
     time::Duration,
 };
 
@@ -13,7 +14,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use mainstay_core::protocol::{
     body::BodyRef,
-    codec::{PacketId, Publish},
+    codec::{PacketId, Publish, QoS},
 };
 use tokio::time::{Instant, sleep_until};
 
@@ -96,7 +97,33 @@ impl<'a> Inbox<'a> {
 
     /// `topic` is its name here.
     pub(super) fn push(&mut self, topic: String, publish: &Publish<'_>) {
-        let ack = match publish.packet_id {
+        let mut scratch = Vec::new();
+        let body = BodyRef::new(publish.payload, publish.properties, &mut scratch);
+        self.add(publish.packet_id, (topic, publish.retain), body, None);
+    }
+
+    /// Takes a PUBLISH that is malformed or too large, for the node to keep as a dead letter.
+    pub(super) fn push_unreadable(
+        &mut self,
+        id: Option<PacketId>,
+        packet: &[u8],
+        error: &dyn fmt::Display,
+    ) {
+        let error = format!(
+            "cannot read an inbound message: {error}; this payload is the first {} bytes of its packet",
+            packet.len()
+        );
+        self.add(id, (String::new(), false), packet.into(), Some(error));
+    }
+
+    fn add(
+        &mut self,
+        id: Option<PacketId>,
+        (topic, retain): (String, bool),
+        body: BodyRef<'_>,
+        read_error: Option<String>,
+    ) {
+        let ack = match id {
             Some(id) => match self.add_ack(id, false) {
                 None => return,
                 ack => ack,
@@ -107,18 +134,17 @@ impl<'a> Inbox<'a> {
                 return self.node.count_dropped(Some(&topic), &why);
             }
         };
-        let mut scratch = Vec::new();
-        let body = BodyRef::new(publish.payload, publish.properties, &mut scratch);
         let waiting = Waiting {
             message: InboundMessage {
                 topic: topic.clone(),
-                qos: publish.qos,
-                retain: publish.retain,
+                qos: id.map_or(QoS::AtMostOnce, |_| QoS::AtLeastOnce),
+                retain,
                 payload: Bytes::copy_from_slice(body.payload),
                 properties: Bytes::copy_from_slice(body.properties),
                 expiry: body.expiry,
                 is_spooled: false,
                 original: None,
+                read_error,
             },
             ack,
             bytes: body.bytes() + 3 * topic.len() + OVERHEAD_BYTES,
@@ -138,9 +164,11 @@ impl<'a> Inbox<'a> {
         }
     }
 
-    /// Only acknowledges a message. Returns `false` if the remote will send it again.
-    pub(super) fn discard(&mut self, id: Option<PacketId>) -> bool {
-        id.is_none_or(|id| self.add_ack(id, true).is_some())
+    /// Only acknowledges a message.
+    pub(super) fn discard(&mut self, id: Option<PacketId>) {
+        if let Some(id) = id {
+            self.add_ack(id, true);
+        }
     }
 
     /// Returns when an attempt has ended or a retry is due, and never if there is no message. It can be cancelled.
@@ -277,10 +305,10 @@ impl<'a> Inbox<'a> {
 
 #[cfg(test)]
 mod tests {
-    use std::{fmt, sync::Mutex};
+    use std::sync::Mutex;
 
     use futures_util::FutureExt;
-    use mainstay_core::protocol::codec::{Properties, QoS};
+    use mainstay_core::protocol::codec::Properties;
 
     use super::*;
 

@@ -166,13 +166,11 @@ impl<'a> Link<'a> {
                 Err(error) => error,
             };
             // Otherwise the remote would send it again on each connection.
-            match connection.skip_publish() {
-                Some(SkippedPublish::Done(id)) => {
-                    if self.inbox.discard(id) {
-                        self.node.count_dropped(None, &error);
-                    }
+            match connection.take_publish() {
+                Some((SkippedPublish::Done(id), packet)) => {
+                    self.inbox.push_unreadable(id, packet, &error);
                 }
-                Some(SkippedPublish::Incomplete) => return Ok(()),
+                Some((SkippedPublish::Incomplete, _)) => return Ok(()),
                 None => return Err(error),
             }
         }
@@ -186,7 +184,7 @@ impl<'a> Link<'a> {
             }
             Packet::Publish(publish) => match self.topics.local_topic(publish.topic) {
                 Some(topic) => self.inbox.push(topic, publish),
-                None => _ = self.inbox.discard(publish.packet_id),
+                None => self.inbox.discard(publish.packet_id),
             },
             Packet::Puback(id) => self.handle_puback(*id, None),
             Packet::NegativeAck(ack) if ack.kind == Kind::Puback => {

@@ -4,6 +4,7 @@
 
 mod edit;
 mod event;
+mod inbound;
 mod integration;
 #[expect(
     clippy::module_inception,

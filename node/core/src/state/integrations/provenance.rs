@@ -42,6 +42,14 @@ impl Provenance {
         Self::new(OF_APPLY, count.wrapping_add(stream.0.0 << 32))
     }
 
+    /// Of the dead letter of a message that this bridge has fetched.
+    pub(super) fn of_inbound(bridge: SpoolId, count: u64) -> Self {
+        Self {
+            bridge: Some(bridge),
+            ..Self::new(0, count)
+        }
+    }
+
     fn new(source: u64, count: u64) -> Self {
         Self {
             serial: IS_SERIAL | source | count & ((1 << COUNT_BITS) - 1),

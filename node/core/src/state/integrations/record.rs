@@ -42,7 +42,7 @@ pub struct IntegrationRecord<'a> {
     pub failure: Option<Failure<'a>>,
     /// Takes the place of the hash of the [key](Self::key).
     pub assigned_key: Option<u64>,
-    /// If a stream keeps the message.
+    /// If a stream keeps the message, or if it is the dead letter of an inbound one.
     pub provenance: Option<Provenance>,
 }
 

@@ -430,6 +430,7 @@ impl Command {
             Self::Change(change) => change.edit.grows(),
             Self::Publish(store) => store.grows(),
             Self::Append { .. } => true,
+            Self::Forwarded(report) => report.grows(),
             Self::File(command) => command.grows(),
             Self::WithToken { command, .. } => command.grows(),
             _ => false,

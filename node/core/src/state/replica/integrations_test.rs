@@ -663,6 +663,29 @@ fn the_count_of_skipped_rows_is_in_snapshots() {
 }
 
 #[test]
+fn an_inbound_dead_letter_completes_nothing_and_is_refused_on_full_disks() {
+    let mut scenario = Scenario::new();
+    let (spool, _) = (scenario.plain("bridge"), scenario.plain("other"));
+    scenario.append(spool, 1);
+    let message = IntegrationRecord {
+        topic: "t/a",
+        ..IntegrationRecord::default()
+    };
+    let report = ForwardingReport::of_inbound((spool, scenario.node), &message, 0, "too large");
+    let command = Command::Forwarded(Box::new(report));
+    assert!(command.grows());
+    scenario.run(command);
+    assert_eq!(scenario.counts(spool), [0, 1, 0]);
+    assert_eq!(scenario.offsets(spool), [0]);
+
+    let letters = scenario.pending(spool.dead_letters());
+    let letter = IntegrationRecord::decode(&letters[0].1).unwrap();
+    assert_eq!(letter.failure.unwrap().error, "too large");
+    assert!(letter.is_inbound_of(scenario.get("bridge").unwrap()));
+    assert!(!letter.is_inbound_of(scenario.get("other").unwrap()));
+}
+
+#[test]
 fn no_republishing_integration_takes_a_republished_message() {
     let mut scenario = Scenario::new();
     let mut create = |name, field: u8| {
