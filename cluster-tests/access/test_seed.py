@@ -292,10 +292,11 @@ def test_an_unknown_setting_in_a_label_is_refused_by_files_and_commands(cluster,
     head = f'[[broker]]\nname = "{name}"\n'
     done = attempt(cluster, f'{head}labels = {{ {label} = "{value}" }}\n')
     assert done.returncode == 1 and said in done.stderr, done.stderr
-    for command in (("apply", cluster.folder / "seed.toml"), ("broker", "create", "--name", name, "--labels", f"{label}={value}")):
+    flags = ("--labels", f"{label}={value}", "--folder-id", cluster.folder_id)
+    for command in (("apply", cluster.folder / "seed.toml"), ("broker", "create", "--name", name, *flags)):
         code, _, err = cluster.run(*command)
         assert code == 1 and said in err, err
     broker = seed(cluster, head)["broker", name]
     assert broker["created"]
-    code, _, err = cluster.run("broker", "add-labels", "--id", broker["id"], "--labels", f"{label}={value}")
+    code, _, err = cluster.run("broker", "add-labels", "--id", broker["id"], *flags)
     assert code == 1 and said in err, err
