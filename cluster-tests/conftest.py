@@ -1,11 +1,24 @@
 """The marker `long`, and a new broker or registry for a test. Each suite defines the fixtures `cluster` and `three_nodes`."""
 
+import gc
+
 import pytest
 
 pytest.register_assert_rewrite("support.client", "support.client5", "support.spaces")
 
 from support.cluster import LONG  # noqa: E402
 from support.spaces import Space  # noqa: E402
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """The imported modules stay until the end, so the garbage collector need not scan them."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def pytest_collection_modifyitems(config, items):

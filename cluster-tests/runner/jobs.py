@@ -8,9 +8,10 @@ from pathlib import Path
 from runner.schedule import Job, Load, Tier
 
 BACKGROUND, LIGHT, TIMED, BUSY, HEAVY, EXCLUSIVE = Load
-PYTEST = '"$PYTHON" -m pytest -q -rs -p no:cacheprovider'
+PYTEST_OPTIONS = "-q -rs -p no:cacheprovider --disable-plugin-autoload --durations=5"
+PYTEST = f'"$PYTHON" -m pytest {PYTEST_OPTIONS}'
 # Without site packages, so that the first tier cannot depend on what a machine happens to have.
-BARE_PYTEST = 'PYTHONPATH="$TARGET/pytest" "$SYSTEM_PYTHON" -S -m pytest -q -rs -p no:cacheprovider'
+BARE_PYTEST = f'PYTHONPATH="$TARGET/pytest" "$SYSTEM_PYTHON" -S -m pytest {PYTEST_OPTIONS}'
 HOUR = 3_600
 
 # The modules of cluster-tests/tests that are not LIGHT.
@@ -127,6 +128,10 @@ def environment(root: Path, target: Path, is_ci: bool) -> dict[str, str]:
         "PYTHON": f"{root}/cluster-tests/.venv/bin/python",
         "SYSTEM_PYTHON": sys.executable,
         "PYTHONPYCACHEPREFIX": f"{target}/pycache",
+        # Many images forbid bytecode files. With the prefix, each process would then compile even the standard library.
+        "PYTHONDONTWRITEBYTECODE": "",
+        # Helm's library and the other tools in Go have small heaps, which by default they collect very often.
+        "GOGC": "400",
         "MAINSTAY_BIN": f"{target}/release/mainstay",
         "LOCKED": "--locked" if is_ci else "",
     }

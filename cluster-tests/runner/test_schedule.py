@@ -75,6 +75,12 @@ def test_node(tmp_path):
     assert f"nodes are in {tmp_path / 'fails'}" in capsys.readouterr().out
 
 
+def test_jobs_cache_bytecode_also_where_the_environment_forbids_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "environ", os.environ | {"PYTHONDONTWRITEBYTECODE": "1"} | jobs.environment(tmp_path, tmp_path, False))
+    (result,) = run(tmp_path, job("a", '"$SYSTEM_PYTHON" -c "import keyword"'))
+    assert result.outcome is Outcome.PASSED and list(tmp_path.glob("pycache/**/keyword.*.pyc"))
+
+
 def test_light_jobs_run_concurrently(tmp_path):
     pipe = tmp_path / "pipe"
     both = [job("r", f"timeout 20 cat {pipe}", needs=("f",)), job("w", f"timeout 20 tee {pipe}", needs=("f",))]
