@@ -54,8 +54,12 @@ LONG_INTEGRATION_LOADS = {"data_group_changes": EXCLUSIVE}
 FIRST_TIER_BUILD = 'CARGO_BUILD_BUILD_DIR="$TARGET" cargo build $LOCKED --release --target-dir "$TARGET/first"'
 # The files of cluster-tests/access that need only pytest.
 FIRST_TIER_ACCESS = [f"cluster-tests/access/test_{name}.py" for name in ("users", "permissions", "groups")]
-# Optimization would take longer than it saves.
-CORE_BUILD = "cargo test $LOCKED -p mainstay-core --lib --config profile.dev.package.mainstay-core.opt-level=0"
+# Optimization would take longer than it saves. The job `clippy` sets LINT_CORE. `.ci/run` sets it for the first tier too, which
+# otherwise needs no Clippy, so that both share one build.
+CORE_BUILD = (
+    'RUSTC_WORKSPACE_WRAPPER="${LINT_CORE:+$PWD/cluster-tests/runner/linting-rustc}" cargo test $LOCKED -p mainstay-core --lib '
+    "--config profile.dev.package.mainstay-core.opt-level=0 --config profile.dev.package.mainstay-core.debug=false"
+)
 
 # Only the last step of the broker's build differs between its two binaries, so nothing is compiled twice. The test build leaves
 # out main.rs, so Clippy checks it here.
@@ -72,10 +76,9 @@ CARGO_TEST = "cluster-tests/runner/cargo-test"
 LIST_EXECUTABLES = "--no-run --message-format json-render-diagnostics"
 RUN_TESTS = '"$SYSTEM_PYTHON" cluster-tests/runner/cargo_tests.py'
 # Clippy turns off MIR optimizations, which can make stack frames larger.
-UNIT_TESTS, CORE_TESTS = (
-    f'RUST_MIN_STACK=4194304 {RUN_TESTS} <(grep {option} node/core/Cargo.toml "$TARGET/unit-tests.json") --quiet'
-    for option in ("-vF", "-F")
-)
+RUN_UNIT_TESTS = f"RUST_MIN_STACK=4194304 {RUN_TESTS}"
+CORE_TESTS = f'{RUN_UNIT_TESTS} "$TARGET/core-tests.json" --quiet'
+UNIT_TESTS = f'{RUN_UNIT_TESTS} "$TARGET/unit-tests.json" --quiet'
 PROCESS_TESTS = f'{RUN_TESTS} "$TARGET/process-tests.json" --test-threads=1 --nocapture'
 RAFT_SIMULATION = "cluster::raft::simulation::"
 GROUP_BACKLOG = '"$PYTHON" cluster-tests/groups/backlog.py'
@@ -101,8 +104,9 @@ BUILD_CLIENTS = "cd cluster-tests/clients && PYTHONPATH=.. python3 -c 'import ad
 # Cargo repeats the warnings of a build that is up to date, and otherwise prints only its waits for locks. A warning thus fails
 # this job, but does not keep the tests from running. Only the release build shows code used only by tests.
 CLIPPY = f"""
-export CARGO_TERM_PROGRESS_WHEN=never
+export CARGO_TERM_PROGRESS_WHEN=never LINT_CORE=1
 warnings=$({{ {CARGO_TEST} --quiet --no-run && {CARGO_TEST} --quiet --no-run --test process &&
+  {CORE_BUILD} --quiet --no-run &&
   {BUILD_LIBRARIES} --quiet; }} 2>&1 | sed '/^ *Blocking waiting for file lock/d') || warnings+=' (cargo failed)'
 printf %s "$warnings"
 [ -z "$warnings" ]
@@ -175,7 +179,7 @@ def first_tier(is_long: bool) -> list[Job]:
         cargo("release", "build", FIRST_TIER_BUILD),
         # Beside the other builds, because it has a profile of its own and mostly uses one core.
         Job("core-build", "core", core_build, BUSY, timeout_seconds=HOUR),
-        Job("core", "core", f'PROPTEST_CASES=16 {RUN_TESTS} "$TARGET/core-tests.json" --quiet', BUSY, ("core-build",)),
+        Job("core", "core", f"PROPTEST_CASES=16 {CORE_TESTS}", BUSY, ("core-build",)),
         cargo("sim-build", "sim", f"{FIRST_TIER_BUILD} --workspace --bin sim", "release"),
         Job("sim", "sim", f'"$TARGET/first/release/sim" --seeds "{seeds}"', BUSY, ("sim-build",)),
         # Its longest handover waits for 2,000 commits, which beside other jobs can exceed the broker's limit of 5 minutes.
@@ -206,8 +210,6 @@ def builds(is_long: bool) -> list[Job]:
         Job("released-binary", "process", releases, BACKGROUND, ("build", "packages"), uses_cargo=True, after=("process-build",)),
         Job("test-build", "test", test_build, BACKGROUND, uses_cargo=True, after=("build", "process-build")),
         cargo("clippy", "clippy", CLIPPY, "test-build", "process-build", "build"),
-        # Only the name of a doc test has a line number. `--doc` would also compile the broker's library, which has none.
-        cargo("test-doc", "test", f"{CARGO_TEST} -- --quiet '(line'", "test-build"),
     ]
 
 
@@ -326,7 +328,9 @@ def long_checks() -> list[Job]:
     keycloak = 'cluster-tests/runner/install keycloak && PYTHONPATH=cluster-tests "$PYTHON" cluster-tests/console/keycloak.py'
     jobs = [
         # With all property cases. The core has no clock, so a low priority cannot make its tests time out.
-        Job("test-core", "test", CORE_TESTS, BACKGROUND, ("test-build",)),
+        Job("test-core", "test", CORE_TESTS, BACKGROUND, ("core-build",)),
+        # Only the name of a doc test has a line number. `--doc` would also compile the broker's library, which has none.
+        Job("test-doc", "test", f"{CARGO_TEST} -- --quiet '(line'", BACKGROUND, ("test-build",), uses_cargo=True),
         Job("api-go", "api", f"{PYTEST} cluster-tests/api/sdk_go.py", HEAVY, ("build", "python", "packages")),
         Job("console-keycloak", "console", keycloak, HEAVY, ("build", "python", "npm", "browser")),
         Job("clients-build", "clients", BUILD_CLIENTS, BACKGROUND, uses_cargo=True, after=("build",)),

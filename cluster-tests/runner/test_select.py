@@ -14,7 +14,7 @@ LONG_JOBS = {
     "kubernetes", "api-go", "groups-backlog-long", "integrations-faults-long", "integrations-catch-up-long", "advisories",
     "sim-plants", "monitoring-faults-long", "soak", "soak-long", "groups-backlog", "clients-build", "scale-build", *SCALE_JOBS,
     "codec-long", "cargo-install", "deployment", "integrations-data-group-faults", "integrations-data-group-changes",
-    "test-core", "macos", "macos-tools", "console-keycloak", *(f"released-{name}" for name in LONG_RELEASED_DATA),
+    "test-core", "test-doc", "macos", "macos-tools", "console-keycloak", *(f"released-{name}" for name in LONG_RELEASED_DATA),
 }
 
 
