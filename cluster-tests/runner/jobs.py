@@ -32,6 +32,8 @@ DEFAULT_LEASE_JOBS = {
     "reconnect-handover": "cluster-tests/reconnect/test_handover.py",
     "reconnect-starvation": "cluster-tests/reconnect/test_starvation.py",
 }
+# These start before the other jobs of their load, so that a run does not end with one of them alone.
+LONGEST_JOBS = {"access", "operations", "released-format-6-six-nodes"}
 # Those that need the binary of a release.
 UPGRADE_TESTS = ["consistency", "upgrade"]
 # Left to the long form, because a case with six nodes costs several minutes of CPU time. The short form has a killed node
@@ -78,7 +80,9 @@ RUN_TESTS = '"$SYSTEM_PYTHON" cluster-tests/runner/cargo_tests.py'
 # Clippy turns off MIR optimizations, which can make stack frames larger.
 RUN_UNIT_TESTS = f"RUST_MIN_STACK=4194304 {RUN_TESTS}"
 CORE_TESTS = f'{RUN_UNIT_TESTS} "$TARGET/core-tests.json" --quiet'
-UNIT_TESTS = f'{RUN_UNIT_TESTS} "$TARGET/unit-tests.json" --quiet'
+SERVER_TESTS, OTHER_TESTS = (
+    f'{RUN_UNIT_TESTS} <(grep {option} node/server/Cargo.toml "$TARGET/unit-tests.json") --quiet' for option in ("-F", "-vF")
+)
 PROCESS_TESTS = f'{RUN_TESTS} "$TARGET/process-tests.json" --test-threads=1 --nocapture'
 RAFT_SIMULATION = "cluster::raft::simulation::"
 GROUP_BACKLOG = '"$PYTHON" cluster-tests/groups/backlog.py'
@@ -152,11 +156,12 @@ def all_jobs(is_long: bool) -> list[Job]:
         timeout = max(job.timeout_seconds, HOUR if job.load is BACKGROUND else 0)
         return replace(job, load=SHORT_LOADS.get(job.load, job.load), timeout_seconds=timeout)
 
-    def rank(job: Job) -> tuple[bool, bool, bool, int]:
+    def rank(job: Job) -> tuple[bool, bool, bool, int, bool]:
         """Cargo is first free for the builds that most tests need, and last for those of the long form."""
         order = [BACKGROUND, TIMED, HEAVY, BUSY, LIGHT, EXCLUSIVE]
         is_long_build = job.tier is Tier.LONG and job.uses_cargo
-        return job.tier is not Tier.FIRST, job.name != "process-build", is_long_build, order.index(job.load)
+        is_short = job.name not in LONGEST_JOBS
+        return job.tier is not Tier.FIRST, job.name != "process-build", is_long_build, order.index(job.load), is_short
 
     jobs = [*first_tier(is_long), *builds(is_long), *process_tests(is_long), *suites(is_long), *integration_tests(is_long)]
     return sorted(map(in_form, [*jobs, *static_checks(), *long_checks()]), key=rank)
@@ -175,7 +180,7 @@ def first_tier(is_long: bool) -> list[Job]:
     core_build = f'{CORE_BUILD} {LIST_EXECUTABLES} >"$TARGET/core-tests.json"'
     seeds = f"${{SIM_SEEDS:-{500 if is_long else 150}}}"
     jobs = [
-        Job("pytest", "tools", '"$SYSTEM_PYTHON" cluster-tests/runner/install_pytest.py "$TARGET/pytest"', LIGHT),
+        Job("pytest", "pytest", '"$SYSTEM_PYTHON" cluster-tests/runner/install_pytest.py "$TARGET/pytest"', LIGHT),
         cargo("release", "build", FIRST_TIER_BUILD),
         # Beside the other builds, because it has a profile of its own and mostly uses one core.
         Job("core-build", "core", core_build, BUSY, timeout_seconds=HOUR),
@@ -249,12 +254,14 @@ def suites(is_long: bool) -> list[Job]:
     interface = 'cluster-tests/released/check_interface.py --bin "$MAINSTAY_BIN" --checkout .'
     mqload = ["scale-build"] if is_long else []
     rumqttc = ["clients-build"] if is_long else []
-    unit = f"MAINSTAY_LONG=0 {UNIT_TESTS} --skip {RAFT_SIMULATION}"
-    raft = f"{UNIT_TESTS} {RAFT_SIMULATION}{'' if is_long else ' --skip every_planted_bug'}"
+    unit = f"MAINSTAY_LONG=0 {SERVER_TESTS} --skip {RAFT_SIMULATION}"
+    raft = f"{SERVER_TESTS} {RAFT_SIMULATION}{'' if is_long else ' --skip every_planted_bug'}"
     access = f"{PYTEST} -s cluster-tests/access {' '.join(f'--ignore {path}' for path in FIRST_TIER_ACCESS)}"
     reconnect = f"{PYTEST} -s cluster-tests/reconnect {' '.join(f'--ignore {path}' for path in DEFAULT_LEASE_JOBS.values())}"
     return [
-        Job("test", "test", unit, HEAVY, ("test-build",), after=("packages",)),
+        # Two jobs, because they are often the last ones, and the server's tests use only one core.
+        Job("test-server", "test", unit, HEAVY, ("test-build",), after=("packages",)),
+        Job("test-others", "test", f"MAINSTAY_LONG=0 {OTHER_TESTS}", BUSY, ("test-build",), after=("packages",)),
         Job("raft-sim", "raft-sim", raft, BACKGROUND, ("test-build",)),
         suite("chart", "chart", f"{PYTEST} cluster-tests/chart -k 'not {CARGO_INSTALL}'", BUSY, "cargo-deny", "syft"),
         suite("dev", "process", 'cluster-tests/runner/try-dev "$MAINSTAY_BIN"', LIGHT),

@@ -112,7 +112,7 @@ def remove_broker_variables() -> None:
 
 
 def announce_installations(selected: list[Job]) -> None:
-    if tools := [job.name for job in selected if job.part == "tools" and job.tier is not Tier.FIRST]:
+    if tools := [job.name for job in selected if job.part == "tools"]:
         print("This run installs what is missing of these tools:", flush=True)
         subprocess.run(["cluster-tests/runner/install", "--describe", *tools], check=True)
         if {"api", "clients", "integrations"} & {job.part for job in selected}:

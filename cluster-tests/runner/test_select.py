@@ -27,6 +27,10 @@ def test_the_first_tier_is_the_default_and_the_rest_does_not_repeat_it() -> None
     assert selected("rest") == selected("all") - FIRST_JOBS
 
 
+def test_the_tools_can_be_installed_beside_the_first_tier() -> None:
+    assert "python" in selected("tools") and selected("tools") <= selected("rest")
+
+
 def test_the_gate_leaves_out_only_the_tests_with_the_default_lease() -> None:
     assert selected("gate") == selected("all") - {"reconnect-fan-out", "reconnect-handover", "reconnect-starvation"}
 
