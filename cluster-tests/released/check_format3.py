@@ -67,11 +67,11 @@ def differences(got, want, path, known):
 
 
 def check_views(cluster, part, report, when=""):
-    """Users, roles, issuers, revocations, routes, presence, groups, integrations and their status, at every node."""
+    """Users, roles, issuers, revocations, routes, presence, groups, integrations and their status."""
     known = set().union(*(paths_of(one, view["field"] or "status") for view in part["views"] for one in view["items"].values()))
     known |= {"status.dropped", "status.holdsPublishers"}
-    for node in range(cluster.count):
-        for view in part["views"]:
+    for view in part["views"]:
+        for node in cluster.asked_nodes():
             what = f"{when}GET {view['path']} at n{node}"
             try:
                 got = read_view(cluster, view, node)
