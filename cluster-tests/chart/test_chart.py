@@ -22,6 +22,7 @@ import yamllint.config
 import yamllint.linter
 
 import generate
+from support.cluster import LONG
 
 ROOT = pathlib.Path(__file__).parents[2]
 CHART = ROOT / "helm" / "mainstay"
@@ -94,7 +95,7 @@ def check_strictly(objects: list[dict], version: str) -> None:
             kubernetes_validate.validate(o, version, strict=True)
 
 
-@pytest.mark.parametrize("version", KUBERNETES)
+@pytest.mark.parametrize("version", KUBERNETES if LONG else [KUBERNETES[0], KUBERNETES[-1]])
 @every_case
 def test_objects_are_valid_strictly(case, version):
     check_strictly(parse(rendered(case)), version)

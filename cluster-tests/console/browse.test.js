@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import { api, connect, consoleLink, createDevice, createRegistry, createTenant, createToken } from "./cluster.js";
-import { MARKUP, openTab } from "./tab.js";
+import { IS_LONG, MARKUP, openTab } from "./tab.js";
 
 const RETAIN = { qos: 1, retain: true };
 const MANY = 100_000;
@@ -161,7 +161,7 @@ test("Browse names the devices of a registry", async (t) => {
   await seeSelected(tab, `$devices/${boiler.id}/state`);
 });
 
-test("Browse stays responsive with 100,000 retained topics on one level", async (t) => {
+async function staysResponsive(t) {
   const broker = await createTenant(t);
   const meter = await connect(t, broker.id);
   for (let first = 0; first < MANY; first += 1000) {
@@ -211,7 +211,9 @@ test("Browse stays responsive with 100,000 retained topics on one level", async 
   await session.send("HeapProfiler.collectGarbage");
   t.diagnostic(`heap: ${Math.round((await metric("JSHeapUsedSize")) / 2 ** 20)} MiB, reads of payloads: ${payloadReads}`);
   assert(payloadReads < 200, `${payloadReads} reads of payloads`);
-});
+}
+
+if (IS_LONG) test("Browse stays responsive with 100,000 retained topics on one level", staysResponsive);
 
 test("Browse says when a broker has more topics than it loads", async (t) => {
   const broker = await createTenant(t);

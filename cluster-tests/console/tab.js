@@ -12,7 +12,7 @@ const AXE = readFileSync(new URL("node_modules/axe-core/axe.min.js", import.meta
 const DESKTOP = { width: 1280, height: 900 };
 const PHONE = { width: 390, height: 844 };
 const TIMEOUT_MS = 20_000;
-const IS_LONG = process.env.MAINSTAY_LONG === "1";
+export const IS_LONG = process.env.MAINSTAY_LONG === "1";
 
 // The tests share one page, because loading the console and axe-core takes longer than most of them.
 let page;

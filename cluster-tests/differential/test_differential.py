@@ -29,7 +29,7 @@ def assert_no_difference(targets, count):
 
 
 def test_one_node_and_three_nodes_agree_with_mosquitto():
-    assert_no_difference(["one", "three"], 5_000 if LONG else 300)
+    assert_no_difference(["one", "three"], 5_000 if LONG else 100)
 
 
 @pytest.mark.long
