@@ -76,7 +76,8 @@ def test_node(tmp_path):
 
 
 def test_jobs_cache_bytecode_also_where_the_environment_forbids_it(tmp_path, monkeypatch):
-    monkeypatch.setattr(os, "environ", os.environ | {"PYTHONDONTWRITEBYTECODE": "1"} | jobs.environment(tmp_path, tmp_path, False))
+    monkeypatch.setenv("PYTHONDONTWRITEBYTECODE", "1")
+    monkeypatch.setattr(os, "environ", os.environ | jobs.environment(tmp_path, tmp_path, is_ci=False))
     (result,) = run(tmp_path, job("a", '"$SYSTEM_PYTHON" -c "import keyword"'))
     assert result.outcome is Outcome.PASSED and list(tmp_path.glob("pycache/**/keyword.*.pyc"))
 
