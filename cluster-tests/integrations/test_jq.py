@@ -133,17 +133,18 @@ def test_the_documented_extensions(broker, extension, result):
     assert base64.b64decode(found["payload"]).decode() == result
 
 
-@pytest.mark.parametrize("large", [
-    f"[{','.join(map(str, range(10_000, 12_600)))}] | length", '[range(100000)] | join(",") | length',
-    '[range(40000) | "x" * 100] | join(",") | length', '[range(40000) | "x" * 100] | @csv | length',
-    "[range(100000)] | @csv | length", "[range(30000)] | fromstream(tostream) | length",
-    '"a," * 30000 | gsub(","; ";") | length', '[range(30000) | {key: tostring, value: .}] | from_entries | length',
-], ids=lambda program: program[-40:])
-def test_a_large_input_or_program_stays_within_the_limits(jq, broker, large):
-    request = {"brokerId": broker.id, "topic": "t", "transform": f"{{payload: ({large})}}"}
+@pytest.mark.parametrize(("large", "length"), [
+    (f"[{','.join(map(str, range(10_000, 12_600)))}]", 2_600), ('[range(100000)] | join(",")', 588_889),
+    ('[range(40000) | "x" * 100] | join(",")', 4_039_999), ('[range(40000) | "x" * 100] | @csv', 4_119_999),
+    ("[range(100000)] | @csv", 588_889), ("[range(30000)] | fromstream(tostream)", 30_000),
+    ('"a," * 30000 | gsub(","; ";")', 60_000), ("[range(30000) | {key: tostring, value: .}] | from_entries", 30_000),
+], ids=lambda value: str(value)[-40:])
+def test_a_large_input_or_program_stays_within_the_limits(broker, large, length):
+    """The lengths are written out, because jq takes quadratic time for `join` and `gsub`."""
+    request = {"brokerId": broker.id, "topic": "t", "transform": f"{{payload: ({large} | length)}}"}
     response = new_api(broker.cluster).good("POST", "/mainstay/v1/integrations:tryTransform", request)
     assert "error" not in response
-    assert base64.b64decode(response["results"][0]["payload"]) == subprocess.check_output([jq, "-n", large]).strip()
+    assert base64.b64decode(response["results"][0]["payload"]) == str(length).encode()
 
 
 @pytest.mark.parametrize(("deep", "result"), [
