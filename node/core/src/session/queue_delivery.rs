@@ -60,7 +60,7 @@ pub(crate) struct QueueDelivery {
     is_urgent: bool,
     /// Whether the queue is full.
     is_full: bool,
-    /// Whether the queue was full when the client came, and has been since.
+    /// Whether the queue was full when the client came, and has not been short since. Publishers refill it many times meanwhile.
     came_to_full: bool,
     /// The position from which on nothing was sent by this connection.
     next: u64,
@@ -206,7 +206,7 @@ impl QueueDelivery {
         self.answered = backlog.answered;
         self.is_short = backlog.is_short;
         self.is_full = backlog.is_full;
-        self.came_to_full &= backlog.is_full;
+        self.came_to_full &= !backlog.is_short;
         let has_let_fill = backlog.is_full && !self.came_to_full;
         self.consumed = backlog.first;
         self.seen = backlog.next;

@@ -42,5 +42,16 @@ fn a_client_that_comes_back_to_a_full_queue_may_work_it_off() {
     home.tell(&mut rig);
     (0..100).for_each(|_| home.push("x", Q1));
     home.tell(&mut rig);
+    assert_eq!(
+        rig.is_closed(home.conn),
+        None,
+        "publishers have refilled it"
+    );
+    for position in [200, 301] {
+        home.queues.consume(home.number, position);
+        home.tell(&mut rig);
+    }
+    (0..200).for_each(|_| home.push("x", Q1));
+    home.tell(&mut rig);
     assert_eq!(rig.is_closed(home.conn), Some(CloseReason::SlowConsumer));
 }
