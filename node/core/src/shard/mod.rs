@@ -27,6 +27,7 @@ mod delayed_releases;
 mod delivery;
 mod groups;
 mod handover;
+mod held_publishers;
 mod inbound;
 mod incoming_batch;
 mod input;

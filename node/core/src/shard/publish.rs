@@ -490,11 +490,11 @@ impl Shard {
             self.pause(now, slot, ReadPause::Link);
             return PacketOutcome::Stop;
         }
-        let is_queued = receivers.is_queued && publish.qos != QoS::AtMostOnce;
-        if is_queued && let Err(outcome) = self.await_credit(now, slot) {
+        if let Err(outcome) = self.await_spools(now, slot, (receivers.groups, topic), publish.qos) {
             return outcome;
         }
-        if let Err(outcome) = self.await_spools(now, slot, (receivers.groups, topic), publish.qos) {
+        let is_queued = receivers.is_queued && publish.qos != QoS::AtMostOnce;
+        if is_queued && let Err(outcome) = self.await_credit(now, slot) {
             return outcome;
         }
         if has_paths && let Err(outcome) = self.await_predecessor(now, slot, receivers) {
@@ -571,14 +571,14 @@ impl Shard {
         publish: &IncomingPublish<'_>,
         path: DeliveryPath,
     ) -> PacketOutcome {
-        if let Err(outcome) = self.await_credit(now, slot) {
-            return outcome;
-        }
         let space = self.connections.get(slot).map(Connection::space_id);
         let groups = space
             .map(|space| self.cluster.groups(&space, permit.topic(), None))
             .unwrap_or_default();
         if let Err(outcome) = self.await_spools(now, slot, (groups, permit.topic()), publish.qos) {
+            return outcome;
+        }
+        if let Err(outcome) = self.await_credit(now, slot) {
             return outcome;
         }
         let changes_path = permit.retention() == Retention::IfRetain;

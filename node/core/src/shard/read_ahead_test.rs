@@ -8,8 +8,9 @@ use super::{
 };
 use crate::{
     cluster::routing_table::Routes,
+    limits::MAX_CREDIT,
     protocol::{codec::QoS, reason::DropReason},
-    state::replica::Outcome,
+    state::{replica::Outcome, spools::SpoolId},
 };
 
 const PING: &[u8] = &[0xc0, 0];
@@ -151,6 +152,49 @@ fn neither_a_subscribe_nor_a_pubrel_passes_its_publish() {
     assert_eq!(rig.feed(conn, &pubrel(7)), 0);
     assert_eq!(rig.read(conn), [ReceivedPacket::Pubcomp(6)]);
     assert!(rig.requests().is_empty());
+}
+
+#[test]
+fn a_held_publisher_tries_again_only_when_the_full_spools_of_its_space_change() {
+    let (mut rig, conn) = held(&publish("t", b"x", 1, false));
+    let mut table = RoutingTable::clone(rig.shard.cluster.table.as_ref().unwrap());
+    table.catalog = catalog();
+    let foreign = SpoolId(LogPosition(7)).partition();
+    table.held_partitions.insert(foreign);
+    rig.event(ShardEvent::AdoptTable(Arc::new(table.clone())));
+    assert!(rig.resumed().is_empty());
+
+    // The edited integration may take other topics.
+    add_integration(&mut table, broker().space, true);
+    rig.event(ShardEvent::AdoptTable(Arc::new(table.clone())));
+    assert_eq!(rig.resumed(), [conn.slot]);
+    rig.send(conn, &[]);
+
+    table.held_partitions = [foreign].into_iter().collect();
+    rig.event(ShardEvent::AdoptTable(Arc::new(table)));
+    assert_eq!(rig.resumed(), [conn.slot]);
+    rig.send(conn, &[]);
+    assert_eq!(store(&mut rig), 1);
+}
+
+#[test]
+fn a_held_publisher_waits_for_no_credit() {
+    for retain in [false, true] {
+        let (mut rig, _) = rig(broker().space, true);
+        let conn = rig.client(broker(), "p");
+        rig.shard.spend_credit_on(MAX_CREDIT, 0);
+        assert_eq!(rig.feed(conn, &publish("t", b"x", 1, retain)), 0);
+        rig.event(ShardEvent::Credit(MAX_CREDIT));
+        assert!(rig.resumed().is_empty());
+    }
+}
+
+#[test]
+fn a_drain_closes_a_held_publisher_at_once() {
+    let (mut rig, conn) = held(&publish("t", b"x", 1, false));
+    rig.event(ShardEvent::Drain);
+    assert_eq!(rig.is_closed(conn), Some(CloseReason::Drain));
+    assert_eq!((rig.read(conn), store(&mut rig)), (Vec::new(), 0));
 }
 
 /// Otherwise they would be read after the PUBACK, as new messages.

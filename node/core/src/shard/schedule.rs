@@ -5,11 +5,12 @@
 //! connection may end while it is listed.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 
 use crate::{
+    ids::SpaceId,
     shard::{
         connection::ConnectionRef, deferred_acks::DeferredAcks, delayed_releases::DelayedReleases,
         parked_messages::ParkedMessages, revocation::Rechecks, slot_queue::SlotQueue,
@@ -43,8 +44,10 @@ pub(super) struct Schedule {
     pub(super) reading_retained: SlotQueue,
     pub(super) rechecks: Rechecks,
     pub(super) subscribe_steps: SubscribeSteps,
-    /// Connections whose next publish needs a link or a spool that takes no more.
+    /// Connections whose next publish needs a link that takes no more, or the next round of appends.
     pub(super) waiting_for_link: Vec<u32>,
+    /// Connections whose next publish a full spool holds; see [`super::held_publishers`].
+    pub(super) held_publishers: BTreeMap<SpaceId, SlotQueue>,
     /// Connections with messages that wait until this node knows more of the log, or their queue has sent what it can.
     pub(super) delayed_messages: BTreeSet<u32>,
     pub(super) parked_messages: ParkedMessages,
@@ -69,6 +72,7 @@ impl Schedule {
             rechecks: Rechecks::default(),
             subscribe_steps: SubscribeSteps::default(),
             waiting_for_link: Vec::new(),
+            held_publishers: BTreeMap::new(),
             delayed_messages: BTreeSet::new(),
             parked_messages: ParkedMessages::default(),
             expired_until: Moment::default(),
@@ -103,6 +107,7 @@ impl Schedule {
     pub(super) fn clear_lists(&mut self) {
         self.reading_retained.clear();
         self.waiting_for_link.clear();
+        self.held_publishers.clear();
         self.delayed_messages.clear();
         self.overfull.clear();
         self.delayed_releases = DelayedReleases::default();

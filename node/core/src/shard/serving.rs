@@ -59,9 +59,10 @@ impl Shard {
             for requester in self.confirmations.forget_nodes(ended) {
                 self.notify(now, Some(requester));
             }
-        }
-        if !ended.is_empty() || may_have_room {
             self.resume_link_waiters(now);
+        }
+        if let Some(old) = old.filter(|_| may_have_room) {
+            self.resume_held_publishers(now, old, table);
         }
         self.deliver_all_delayed(now);
     }

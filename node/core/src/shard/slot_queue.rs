@@ -1,4 +1,4 @@
-//! Connections that wait for a step of long work, so that a round serves only some of them.
+//! Connections that wait in order: for a step of long work, or for space in a spool.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -10,7 +10,7 @@ use crate::{
     shard::{
         Shard,
         cluster_view::GroupMatch,
-        connection::{ConnectionRef, Flag, ReadPause},
+        connection::{ConnectionRef, ReadPause},
         input::PacketOutcome,
         slab::Slab,
     },
@@ -265,21 +265,18 @@ impl Shard {
         if groups == GroupMatch::None {
             return Ok(());
         }
+        // Before the credit, so that a held fleet does not queue for it in front of other tenants.
+        if groups.holds(qos) && self.holds_client(now, slot, topic) {
+            self.hold_publisher(now, slot);
+            return Err(PacketOutcome::Stop);
+        }
         // Also at QoS 0, or a flood would fill the log's queue in front of every other client.
         self.await_credit(now, slot)?;
         if self.groups.appends.round_bytes < ROUND_BYTES {
-            if !(groups.holds(qos) && self.holds_client(now, slot, topic)) {
-                return Ok(());
-            }
-            if let Some(connection) = self.connections.get_mut(slot) {
-                connection.set(Flag::HeldBySpool, true);
-            }
+            return Ok(());
         }
         self.schedule.waiting_for_link.push(slot);
         self.pause(now, slot, ReadPause::Link);
-        if self.groups.passed_over_since(slot).is_some() {
-            self.resume(now, slot, ReadPause::Link);
-        }
         Err(PacketOutcome::Stop)
     }
 
