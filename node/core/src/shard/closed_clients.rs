@@ -55,8 +55,8 @@ impl Shard {
         let Some(connection) = self.connections.get_mut(slot) else {
             return;
         };
-        // Closing it as a slow consumer would hide its DISCONNECT.
-        if is_overdue && connection.has(Flag::PeerClosed) {
+        // Closing an overdue member as a slow consumer would hide its DISCONNECT. A spool can stay full for days.
+        if connection.has(Flag::PeerClosed) && (is_overdue || connection.is_held_by_spool()) {
             connection.set(Flag::Hurried, true);
         }
         let is_due = is_late || is_overdue || connection.last_input + LONGEST_PAUSE <= now;

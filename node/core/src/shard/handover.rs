@@ -146,8 +146,7 @@ impl Shard {
             return;
         };
         let pause = connection.pause;
-        if pause == ReadPause::Rate || pause == ReadPause::Link && connection.has(Flag::HeldBySpool)
-        {
+        if pause == ReadPause::Rate || connection.is_held_by_spool() {
             connection.set(Flag::SkipsPublishes, true);
             self.resume(now, slot, pause);
         }

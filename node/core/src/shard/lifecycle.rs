@@ -10,7 +10,7 @@ use crate::{
     session::PublishWait,
     shard::{
         Quota, Shard,
-        connection::{ConnectionQuota, Flag, Phase, ReadPause},
+        connection::{Connection, ConnectionQuota, Flag, Phase, ReadPause},
         pending_requests::PendingRequest,
     },
     state::replica::{ReleaseTerms, SessionUpdate},
@@ -50,7 +50,8 @@ impl Shard {
         }
         self.allow_overdraft(now, slot);
         // The client has given up waiting. It may resend under another client ID, and this connection must not store a second copy.
-        if self.has_read_ahead(slot) && self.may_wait_for_room(slot) {
+        let is_held = (self.connections.get(slot)).is_some_and(Connection::is_held_by_spool);
+        if is_held || self.has_read_ahead(slot) && self.may_wait_for_room(slot) {
             self.hurry_closed_client(now, slot);
         }
     }

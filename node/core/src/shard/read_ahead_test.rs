@@ -142,6 +142,26 @@ fn a_publisher_that_gives_up_waiting_leaves_no_copy_behind() {
     assert_eq!(store(&mut rig), 0);
 }
 
+/// Devices that publish and close without waiting would otherwise leave a connection behind each time.
+#[test]
+fn a_publisher_that_closes_before_it_is_read_ahead_does_not_wait_for_space() {
+    for is_held_first in [true, false] {
+        let (mut rig, _) = rig(broker().space, true);
+        let conn = rig.client(broker(), "p");
+        let unread = [&publish("t", b"x", 1, false), DISCONNECT].concat();
+        if is_held_first {
+            assert_eq!(rig.feed(conn, &unread), 0);
+        }
+        rig.shard.handle_peer_closed(rig.now, conn.slot);
+        rig.pass(Duration::from_millis(if is_held_first { 9_000 } else { 0 }));
+        assert_eq!(rig.feed(conn, &unread), 0, "space may still come");
+        rig.pass(Duration::from_secs(11));
+        rig.send(conn, &unread);
+        assert_eq!(rig.is_closed(conn), Some(CloseReason::ClientDisconnect));
+        assert_eq!(store(&mut rig), 0);
+    }
+}
+
 #[test]
 fn neither_a_subscribe_nor_a_pubrel_passes_its_publish() {
     let (mut rig, conn) = held(&publish_at(QoS::ExactlyOnce, "t", b"x", 7, false));

@@ -192,6 +192,10 @@ impl Connection {
         }
     }
 
+    pub(super) fn is_held_by_spool(&self) -> bool {
+        self.pause == ReadPause::Link && self.has(Flag::HeldBySpool)
+    }
+
     /// A takeover has its own limits.
     pub(super) fn is_hurried(&self) -> bool {
         self.has(Flag::Hurried) && self.phase == Phase::Live && !self.has(Flag::TakenOver)
