@@ -354,8 +354,14 @@ impl Shard {
         PacketOutcome::Close(CloseReason::NotAuthorized)
     }
 
-    /// Handles a PUBLISH without a topic alias if it repeats a message that the connection has published. Returns whether it does.
-    pub(super) fn absorb_resend(&mut self, now: Moment, slot: u32, packet: &Publish<'_>) -> bool {
+    /// Handles a PUBLISH for this topic if it repeats a message that the connection has published. Returns whether it does.
+    pub(super) fn absorb_resend(
+        &mut self,
+        now: Moment,
+        slot: u32,
+        packet: &Publish<'_>,
+        topic: &str,
+    ) -> bool {
         let (Some(connection), Some(id)) = (self.connections.get(slot), packet.packet_id) else {
             return false;
         };
@@ -368,7 +374,7 @@ impl Shard {
         }
         let mut scratch = Vec::new();
         let body = BodyRef::new(packet.payload, packet.properties, &mut scratch);
-        let content = IncomingPublish::new(packet, packet.topic, body).content();
+        let content = IncomingPublish::new(packet, topic, body).content();
         (connection.unanswered).is_resend(id, content, &self.fingerprints)
     }
 

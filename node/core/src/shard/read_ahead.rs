@@ -8,10 +8,12 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
+    sync::Arc,
     time::Duration,
 };
 
 use crate::{
+    limits::{TOPIC_ALIASES, TOPIC_BYTES},
     protocol::codec::{self, Frame, Kind, Packet, PacketId, PropertyId, Publish, QoS, Version},
     shard::{
         Shard,
@@ -46,9 +48,10 @@ struct Buffer {
     packets: VecDeque<(Box<[u8]>, Option<PacketId>)>,
     /// The number of the first packet.
     first: u64,
-    /// The number of the newest PUBLISH with each packet ID, and of the newest that sets a topic alias.
+    /// The number of the newest PUBLISH with each packet ID.
     publishes: BTreeMap<PacketId, u64>,
-    alias_set_by: u64,
+    /// The topic aliases that buffered packets assign: the newest topic, and the number of the packet that changed it.
+    aliases: BTreeMap<u16, (Arc<str>, u64)>,
     bytes: usize,
     /// The client's next packet does not fit, or must not be read before the buffered ones are handled.
     is_full: bool,
@@ -64,7 +67,7 @@ impl ReadAhead {
     }
 
     /// Returns `false` if the packet does not fit. The first one always does, since the driver would keep it otherwise.
-    fn push(&mut self, slot: u32, packet: &[u8], publish: Option<&Publish<'_>>) -> bool {
+    fn push(&mut self, slot: u32, packet: &[u8], id: Option<PacketId>) -> bool {
         let size = packet.len() + PACKET_OVERHEAD;
         let buffer = self.buffers.entry(slot).or_default();
         let max = match self.bytes + size <= self.max_bytes {
@@ -75,15 +78,19 @@ impl ReadAhead {
             return false;
         }
         let number = buffer.first + buffer.packets.len() as u64;
-        let id = publish.and_then(|publish| publish.packet_id);
         buffer.publishes.extend(id.map(|id| (id, number)));
-        if publish.is_some_and(|publish| has_alias(publish) && !publish.topic.is_empty()) {
-            buffer.alias_set_by = number;
-        }
         buffer.packets.push_back((packet.into(), id));
         buffer.bytes += size;
         self.bytes += size;
         true
+    }
+
+    /// Notes that the newest packet gives an alias another topic.
+    fn assign_alias(&mut self, slot: u32, alias: u16, topic: &str) {
+        if let Some(buffer) = self.buffers.get_mut(&slot) {
+            let number = buffer.first + buffer.packets.len() as u64 - 1;
+            buffer.aliases.insert(alias, (topic.into(), number));
+        }
     }
 
     /// Removes the first packet, whose `len` bytes were taken out and handled.
@@ -111,14 +118,13 @@ impl ReadAhead {
         buffer.is_some_and(|buffer| buffer.publishes.contains_key(&id))
     }
 
-    /// Whether the buffer has this PUBLISH. Equal bytes with a topic alias can mean another topic once an alias has been set.
-    fn has_original(&self, slot: u32, packet: &[u8], publish: &Publish<'_>) -> bool {
+    /// Whether the newest PUBLISH with this ID equals `packet`, and has at least the number `since`.
+    fn has_original(&self, slot: u32, packet: &[u8], id: PacketId, since: u64) -> bool {
         let original = || {
             let buffer = self.buffers.get(&slot)?;
-            let number = *buffer.publishes.get(&publish.packet_id?)?;
+            let number = *buffer.publishes.get(&id)?;
             let at = usize::try_from(number - buffer.first).ok()?;
-            let is_comparable = !has_alias(publish) || buffer.alias_set_by <= number;
-            buffer.packets.get(at).filter(|_| is_comparable)
+            buffer.packets.get(at).filter(|_| number >= since)
         };
         let parts = original().and_then(|(bytes, _)| bytes.split_first());
         (parts.zip(packet.split_first())).is_some_and(|((first, rest), (other, other_rest))| {
@@ -246,15 +252,8 @@ impl Shard {
         }
         match &packet {
             Packet::Publish(publish) => {
-                // Only the newest message with its identifier can be the original.
-                let is_resend = match publish.packet_id {
-                    Some(id) if self.read_ahead.has_publish(slot, id) => {
-                        self.read_ahead.has_original(slot, bytes, publish)
-                    }
-                    _ => !has_alias(publish) && self.absorb_resend(now, slot, publish),
-                };
-                if !is_resend {
-                    return self.read_ahead.push(slot, bytes, Some(publish));
+                if let Some(is_buffered) = self.buffer_publish(now, slot, publish, bytes) {
+                    return is_buffered;
                 }
             }
             Packet::Subscribe(_) | Packet::Unsubscribe(_) => {
@@ -270,6 +269,52 @@ impl Shard {
         }
         self.counters.packet_in(frame.first_byte);
         true
+    }
+
+    /// Returns whether the PUBLISH is buffered now, or `None` if it is a resend.
+    fn buffer_publish(
+        &mut self,
+        now: Moment,
+        slot: u32,
+        publish: &Publish<'_>,
+        bytes: &[u8],
+    ) -> Option<bool> {
+        let alias = publish.properties.number(PropertyId::TopicAlias);
+        let alias = alias.and_then(|alias| u16::try_from(alias).ok());
+        let known = alias.and_then(|alias| self.buffered_alias(slot, alias));
+        let (topic, since) = match (alias, &known) {
+            (None, _) => (publish.topic, 0),
+            // Equal bytes meant another topic before the alias got this one.
+            (_, Some((topic, since))) if publish.topic.is_empty() => (&**topic, *since),
+            (_, Some((topic, _))) if **topic == *publish.topic => (publish.topic, 0),
+            // Later packets depend on the assignment, so not even a resend is dropped. An invalid one is refused in its turn.
+            (Some(alias), _) => {
+                let is_buffered = (1..=TOPIC_ALIASES).contains(&alias)
+                    && (1..=TOPIC_BYTES).contains(&publish.topic.len())
+                    && self.read_ahead.push(slot, bytes, publish.packet_id);
+                if is_buffered {
+                    self.read_ahead.assign_alias(slot, alias, publish.topic);
+                }
+                return Some(is_buffered);
+            }
+        };
+        // Only the newest message with its identifier can be the original.
+        let is_resend = match publish.packet_id {
+            Some(id) if self.read_ahead.has_publish(slot, id) => {
+                self.read_ahead.has_original(slot, bytes, id, since)
+            }
+            _ => self.absorb_resend(now, slot, publish, topic),
+        };
+        (!is_resend).then(|| self.read_ahead.push(slot, bytes, publish.packet_id))
+    }
+
+    /// The topic that an alias has behind the buffered packets, and the number of the first packet for which it has that topic.
+    fn buffered_alias(&mut self, slot: u32, alias: u16) -> Option<(Arc<str>, u64)> {
+        let buffer = self.read_ahead.buffers.get(&slot)?;
+        buffer.aliases.get(&alias).cloned().or_else(|| {
+            let mqtt5 = self.connections.get_mut(slot)?.outbound.writer.mqtt5()?;
+            Some((Arc::clone(mqtt5.incoming_aliases.get(alias)?), 0))
+        })
     }
 
     /// The connection has ended. Its client still has the buffered messages above QoS 0.
@@ -288,8 +333,4 @@ impl Shard {
 
 fn is_publish(first_byte: u8) -> bool {
     first_byte >> 4 == Kind::Publish as u8
-}
-
-fn has_alias(publish: &Publish<'_>) -> bool {
-    publish.properties.has_any(PropertyId::TopicAlias.bit())
 }

@@ -9,7 +9,10 @@ use super::{
 use crate::{
     cluster::routing_table::Routes,
     limits::MAX_CREDIT,
-    protocol::{codec::QoS, reason::DropReason},
+    protocol::{
+        codec::{QoS, Version},
+        reason::DropReason,
+    },
     state::{replica::Outcome, spools::SpoolId},
 };
 
@@ -215,6 +218,44 @@ fn a_drain_closes_a_held_publisher_at_once() {
     rig.event(ShardEvent::Drain);
     assert_eq!(rig.is_closed(conn), Some(CloseReason::Drain));
     assert_eq!((rig.read(conn), store(&mut rig)), (Vec::new(), 0));
+}
+
+/// An MQTT 5 PUBLISH at QoS 1 with a topic alias, whose payload is its packet ID.
+fn aliased(topic: &str, alias: u8, id: u8) -> Vec<u8> {
+    let len = topic.len() as u8;
+    let (head, tail) = ([0x32, len + 9, 0, len], [0, id, 3, 0x23, 0, alias, id]);
+    [&head, topic.as_bytes(), &tail].concat()
+}
+
+#[test]
+fn a_resend_with_a_topic_alias_is_dropped_unless_the_alias_has_changed() {
+    let (mut rig, spool) = rig(broker().space, false);
+    let mut login = rig.login(broker(), "p");
+    login.options.version = Version::V5;
+    let conn = rig.start(login);
+    rig.claim(conn);
+    let sent = [
+        ("t", 1, 1),
+        ("", 1, 2),
+        ("u", 2, 3),
+        ("t", 1, 4),
+        ("", 2, 5),
+    ];
+    let sent = sent.map(|(topic, alias, id)| aliased(topic, alias, id));
+    rig.send(conn, &sent[0]);
+    let mut table = RoutingTable::clone(rig.shard.cluster.table.as_ref().unwrap());
+    table.held_partitions.insert(spool.partition());
+    rig.event(ShardEvent::AdoptTable(Arc::new(table)));
+    assert_eq!(rig.feed(conn, &sent[1]), 0);
+    rig.pass(MOMENT);
+    rig.send(conn, &sent[1..].concat());
+    let resends = sent.each_ref().map(|packet| resend(packet));
+    rig.send(conn, &resends.concat().repeat(3));
+    // The same bytes are now a message for another topic.
+    rig.send(conn, &[aliased("t", 2, 6), resend(&sent[4])].concat());
+    assert_eq!(store(&mut rig), 1);
+    assert_eq!(release(&mut rig, conn, &[]), [2, 4, 6, 5]);
+    assert_eq!(store(&mut rig), 6);
 }
 
 /// Otherwise they would be read after the PUBACK, as new messages.
