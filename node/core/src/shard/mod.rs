@@ -241,6 +241,7 @@ impl Shard {
             .siblings
             .resize_with(usize::from(shards), Default::default);
         Self {
+            read_ahead: ReadAhead::new(shards, &limits),
             settings: ShardSettings::new(id, limits, hash),
             cluster: ClusterView::new(id, shards, lease_end),
             connections: Connections::default(),
@@ -251,7 +252,6 @@ impl Shard {
             new_system_subscriptions: NewSystemSubscriptions::default(),
             confirmations: Confirmations::default(),
             fingerprints: Fingerprints::new(hash),
-            read_ahead: ReadAhead::new(shards),
             log_credit: LogCredit::new(shards),
             requests: PendingRequests::new(hash),
             groups: ShardGroups::default(),

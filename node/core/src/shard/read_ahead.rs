@@ -5,6 +5,9 @@
 //!
 //! Reading ahead begins when a full backlog may have held the client for [`DELAY`], or when a pause of any kind stops at a resend.
 //! It lasts until the buffer is empty. No receiver has a buffered message, so the client's reconnect duplicates none.
+//!
+//! A connection's first packet, and what the driver has read behind a full buffer, cannot be left in the socket. A held publisher is
+//! closed if those would exceed the node's limit.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -13,11 +16,14 @@ use std::{
 };
 
 use crate::{
-    limits::{TOPIC_ALIASES, TOPIC_BYTES},
-    protocol::codec::{self, Frame, Kind, Packet, PacketId, PropertyId, Publish, QoS, Version},
+    limits::{Limits, TOPIC_ALIASES, TOPIC_BYTES},
+    protocol::{
+        codec::{self, Frame, Kind, Packet, PacketId, PropertyId, Publish, QoS, Version},
+        reason::CloseReason,
+    },
     shard::{
         Shard,
-        connection::{Flag, Phase, ReadPause},
+        connection::{Connection, Flag, Phase, ReadPause},
     },
     time::Moment,
 };
@@ -29,6 +35,8 @@ const CONNECTION_BYTES: usize = 1024 * 1024;
 const NODE_BYTES: usize = 64 * 1024 * 1024;
 /// A connection may always use this much, so that the clients of one tenant cannot take the whole buffer from the others.
 const RESERVED_BYTES: usize = 4 * 1024;
+/// A connection with no more than this in its buffer and in the driver is never closed for memory.
+const EXEMPT_BYTES: usize = 2 * RESERVED_BYTES;
 /// The memory that a packet takes beside its bytes.
 const PACKET_OVERHEAD: usize = 64;
 /// The DUP and QoS flags in the first byte of a PUBLISH.
@@ -41,6 +49,9 @@ pub(super) struct ReadAhead {
     buffers: BTreeMap<u32, Buffer>,
     bytes: usize,
     max_bytes: usize,
+    /// The sum of [`Buffer::excess`], and its limit.
+    excess: usize,
+    max_excess: usize,
 }
 
 #[derive(Debug, Default)]
@@ -53,17 +64,41 @@ struct Buffer {
     /// The topic aliases that buffered packets assign: the newest topic, and the number of the packet that changed it.
     aliases: BTreeMap<u16, (Arc<str>, u64)>,
     bytes: usize,
+    /// What the buffer and the driver had beyond [`EXEMPT_BYTES`] after the last read.
+    excess: usize,
     /// The client's next packet does not fit, or must not be read before the buffered ones are handled.
     is_full: bool,
 }
 
 impl ReadAhead {
-    pub(super) fn new(shards: u8) -> Self {
+    pub(super) fn new(shards: u8, limits: &Limits) -> Self {
+        let shards = usize::from(shards.max(1));
         Self {
             buffers: BTreeMap::new(),
             bytes: 0,
-            max_bytes: NODE_BYTES / usize::from(shards.max(1)),
+            max_bytes: NODE_BYTES / shards,
+            excess: 0,
+            max_excess: limits.unread_bytes / shards,
         }
+    }
+
+    /// Notes that the driver keeps `unread` bytes. Returns `false` if the connection has grown although the others use up the limit.
+    fn count_excess(&mut self, slot: u32, unread: usize) -> bool {
+        let Some(buffer) = self.buffers.get_mut(&slot) else {
+            return true;
+        };
+        let excess = (buffer.bytes + unread).saturating_sub(EXEMPT_BYTES);
+        let before = std::mem::replace(&mut buffer.excess, excess);
+        let others = self.excess - before;
+        self.excess = others + excess;
+        excess <= before || others <= self.max_excess
+    }
+
+    fn remove(&mut self, slot: u32) -> Option<Buffer> {
+        let buffer = self.buffers.remove(&slot)?;
+        self.bytes -= buffer.bytes;
+        self.excess -= buffer.excess;
+        Some(buffer)
     }
 
     /// Returns `false` if the packet does not fit. The first one always does, since the driver would keep it otherwise.
@@ -184,7 +219,7 @@ impl Shard {
     pub(super) fn handle_buffered_packets(&mut self, now: Moment, slot: u32) -> bool {
         while self.handles_packets(slot) {
             let Some(packet) = self.read_ahead.first_mut(slot).map(std::mem::take) else {
-                self.read_ahead.buffers.remove(&slot);
+                self.read_ahead.remove(slot);
                 return true;
             };
             if self.handle_packets(now, slot, &packet) == 0 {
@@ -226,6 +261,11 @@ impl Shard {
         }
         if used > 0 {
             self.finish_input(now, slot);
+        }
+        if !self.read_ahead.count_excess(slot, bytes.len() - used)
+            && (self.connections.get(slot)).is_some_and(Connection::is_held_by_spool)
+        {
+            self.close(now, slot, CloseReason::Overload);
         }
         Some(used)
     }
@@ -319,10 +359,9 @@ impl Shard {
 
     /// The connection has ended. Its client still has the buffered messages above QoS 0.
     pub(super) fn discard_read_ahead(&mut self, slot: u32) {
-        let Some(buffer) = self.read_ahead.buffers.remove(&slot) else {
+        let Some(buffer) = self.read_ahead.remove(slot) else {
             return;
         };
-        self.read_ahead.bytes -= buffer.bytes;
         for first in buffer.packets.iter().filter_map(|(bytes, _)| bytes.first()) {
             if is_publish(*first) && first & QOS == 0 {
                 self.drop_unread_publish(QoS::AtMostOnce);

@@ -125,6 +125,37 @@ fn a_full_buffer_stops_reading_and_discards_nothing() {
 }
 
 #[test]
+fn beyond_the_memory_for_held_publishers_only_further_large_ones_are_closed() {
+    let mut table = Arc::unwrap_or_clone(table(1, Vec::new(), Routes::default()));
+    add_integration(&mut table, broker().space, true);
+    let limits = Limits {
+        unread_bytes: 300_000,
+        ..Limits::default()
+    };
+    let mut rig = Rig::new(1, limits, Arc::new(table));
+    let hold = |rig: &mut Rig, name: &str, size: usize| {
+        let (conn, message) = (
+            rig.client(broker(), name),
+            publish("t", &vec![0; size], 1, false),
+        );
+        assert_eq!(rig.feed(conn, &message), 0);
+        rig.pass(MOMENT);
+        rig.send(conn, &message);
+        conn
+    };
+    let sizes = [("a", 200_000), ("b", 200_000), ("c", 200_000), ("d", 8_000)];
+    let clients = sizes.map(|(name, size)| hold(&mut rig, name, size));
+    rig.send(clients[0], PING);
+    assert_eq!(
+        clients.map(|conn| rig.is_closed(conn)),
+        [None, None, Some(CloseReason::Overload), None]
+    );
+    rig.shard.forget(rig.now, clients[0].slot);
+    let again = hold(&mut rig, "c", 200_000);
+    assert_eq!((rig.is_closed(again), store(&mut rig)), (None, 0));
+}
+
+#[test]
 fn a_held_publisher_that_is_read_must_keep_its_keep_alive() {
     let (mut rig, conn) = held(&publish("t", b"x", 1, false));
     rig.send(conn, &publish("t", b"x", 0, false));
