@@ -237,6 +237,7 @@ impl Shard {
         for key in connection.take_held() {
             self.confirm_session(now, key);
         }
+        self.confirm_acks_in_cycle(slot);
         self.schedule_read_ahead(now, slot);
         self.break_deadlock(now, slot);
         self.skip_overdue_publishes(now, slot);
@@ -245,6 +246,9 @@ impl Shard {
 
     /// Reads a connection again, if this is why it is not read.
     pub(super) fn resume(&mut self, now: Moment, slot: u32, why: ReadPause) {
+        if why == ReadPause::Link {
+            self.restart_ack_timeout(now, slot);
+        }
         if let Some(connection) = self.connections.get_mut(slot).filter(|c| c.pause == why) {
             connection.pause = ReadPause::None;
             connection.set(Flag::HeldBySpool, false);

@@ -128,11 +128,9 @@ impl ReadAhead {
         }
     }
 
-    /// Removes the first packet, whose `len` bytes were taken out and handled.
-    fn pop(&mut self, slot: u32, len: usize) {
-        let Some(buffer) = self.buffers.get_mut(&slot) else {
-            return;
-        };
+    /// Removes the first packet, whose `len` bytes were taken out and handled. Returns the number of the next one.
+    fn pop(&mut self, slot: u32, len: usize) -> Option<u64> {
+        let buffer = self.buffers.get_mut(&slot)?;
         if let Some((_, Some(id))) = buffer.packets.pop_front()
             && buffer.publishes.get(&id) == Some(&buffer.first)
         {
@@ -142,6 +140,14 @@ impl ReadAhead {
         buffer.bytes -= len + PACKET_OVERHEAD;
         buffer.is_full = false;
         self.bytes -= len + PACKET_OVERHEAD;
+        Some(buffer.first)
+    }
+
+    /// The number that the next packet gets, if any is buffered.
+    #[inline]
+    pub(super) fn next_number(&self, slot: u32) -> Option<u64> {
+        let buffer = self.buffers.get(&slot)?;
+        (!buffer.packets.is_empty()).then(|| buffer.first + buffer.packets.len() as u64)
     }
 
     fn first_mut(&mut self, slot: u32) -> Option<&mut Box<[u8]>> {
@@ -228,7 +234,9 @@ impl Shard {
                 }
                 break;
             }
-            self.read_ahead.pop(slot, packet.len());
+            if let Some(handled) = self.read_ahead.pop(slot, packet.len()) {
+                self.confirm_acks(slot, handled);
+            }
         }
         false
     }

@@ -9,15 +9,11 @@ use crate::{
     shard::{
         Shard,
         connection::{Phase, ReadPause},
-        groups::{
-            envelope::Channel,
-            membership::{Membership, Output},
-        },
+        groups::{envelope::Channel, membership::Output},
     },
     state::{
         groups::GroupSubscription,
         replica::{Command, FeatureLevel, GroupJoin},
-        spools::SpoolId,
     },
     time::Moment,
 };
@@ -137,8 +133,10 @@ impl Shard {
         slot: u32,
         id: PacketId,
     ) -> bool {
+        let position = self.ack_position(slot);
         let membership = self.groups.memberships.get_mut(&slot);
-        membership.is_some_and(|own| own.handle_puback(now, id, &mut self.groups.receipts))
+        membership
+            .is_some_and(|own| own.handle_puback(now, id, position, &mut self.groups.receipts))
     }
 
     pub(in crate::shard) fn fill_output_from_groups(&mut self, now: Moment, slot: u32) {
@@ -171,8 +169,8 @@ impl Shard {
 
     /// When a member is closed for not acknowledging.
     pub(in crate::shard) fn member_deadline(&self, slot: u32) -> Option<Moment> {
-        let membership = self.groups.memberships.get(&slot);
-        membership.and_then(Membership::deadline)
+        let deadline = self.groups.memberships.get(&slot)?.deadline();
+        deadline.filter(|_| !self.suspends_ack_timeout(slot))
     }
 
     /// How long a member may leave its socket unread: a worker may do so while it processes a message.
@@ -198,46 +196,6 @@ impl Shard {
         }
     }
 
-    /// Whether a full spool that takes this topic holds a client.
-    ///
-    /// A group waits for the acknowledgements behind its own member's publish. So it takes that publish up to twice its limit.
-    /// Beyond that the member is read without its publishes, as in `publisher_deadlock`.
-    #[cold]
-    pub(in crate::shard) fn holds_client(&mut self, now: Moment, slot: u32, topic: &str) -> bool {
-        let (Some(table), Some(connection), Some(membership)) = (
-            &self.cluster.table,
-            self.connections.get(slot),
-            self.groups.memberships.get_mut(&slot),
-        ) else {
-            return true;
-        };
-        let (space, mut is_own, mut is_overfull) = (connection.space_id(), false, false);
-        let mut note =
-            |spool: SpoolId| is_overfull |= table.overfull_partitions.contains(&spool.partition());
-        table
-            .groups
-            .find(&space, topic, &table.catalog, |spool, group, _| {
-                if table.holds(&space, spool) {
-                    let member = group.members.get(&connection.key);
-                    is_own |= member.is_some_and(|member| member.connection.is_some());
-                    note(spool);
-                }
-            });
-        let integrations = table.integrations.find(&space, topic, None);
-        integrations
-            .filter(|one| table.holds_for(one))
-            .for_each(|one| note(one.spool));
-        if is_own && is_overfull {
-            match membership.deadline() {
-                Some(_) => {
-                    (membership.oldest_since, membership.passed_over_since) = (now, Some(now))
-                }
-                None => membership.awaits_own_group = true,
-            }
-        }
-        !is_own || is_overfull
-    }
-
     /// The timer of a member that is not read has fired. Its acknowledgements may be among what waits in its socket.
     pub(in crate::shard) fn handle_paused_member(
         &mut self,
@@ -246,6 +204,7 @@ impl Shard {
         pause: ReadPause,
     ) {
         let may_wait_for_room = self.may_wait_for_room(slot);
+        let is_overdue = self.member_deadline(slot).is_some_and(|at| at <= now);
         let Some(membership) = self.groups.memberships.get_mut(&slot) else {
             return;
         };
@@ -259,11 +218,7 @@ impl Shard {
             }
             // The full spool that it publishes to may wait for these very acknowledgements. As in
             // `publisher_deadlock`, it is read without its publishes for a while, and repeats them after it is closed.
-            ReadPause::Link
-                if membership
-                    .deadline()
-                    .is_some_and(|deadline| deadline <= now) =>
-            {
+            ReadPause::Link if is_overdue => {
                 (membership.oldest_since, membership.passed_over_since) = (now, Some(now));
                 self.resume(now, slot, pause);
             }

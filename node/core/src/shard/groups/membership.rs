@@ -32,6 +32,8 @@ pub(super) struct Membership {
     /// The items of envelopes, without those that were sent.
     waiting: VecDeque<(Channel, Bytes)>,
     unacked: VecDeque<(PacketId, Channel, u64)>,
+    /// Acknowledged records whose results may still be buffered, each with the number of the next packet; see [`super::held_members`].
+    unconfirmed: VecDeque<(u64, Channel, u64)>,
     /// The consumers that wait for `Ready`, longest first.
     declined: Vec<Channel>,
     /// See [`TURN`].
@@ -42,6 +44,8 @@ pub(super) struct Membership {
     pub(super) passed_over_since: Option<Moment>,
     /// Whether it is not read because one of its own groups holds its publish.
     pub(super) awaits_own_group: bool,
+    /// Whether the spool that last held its publish may wait for one of its groups.
+    pub(super) may_be_in_cycle: bool,
     /// From the label of its space.
     pub(super) ack_timeout: Option<Duration>,
 }
@@ -148,6 +152,9 @@ impl Membership {
 
     /// The connection has ended.
     pub(super) fn return_all(self, receipts: &mut Receipts) {
+        for (_, channel, offset) in self.unconfirmed {
+            receipts.push(Kind::Returned, channel, offset);
+        }
         for (_, channel, offset) in self.unacked {
             receipts.push(Kind::Returned, channel, offset);
         }
@@ -215,17 +222,21 @@ impl Membership {
         self.oldest_since = now.min(self.oldest_since + span);
     }
 
-    /// A failure code ends the delivery too [MQTT-4.8.2-6].
+    /// A failure code ends the delivery too [MQTT-4.8.2-6]. With a `position`, the receipt waits for [`Self::confirm_acks`].
     #[inline]
     pub(super) fn handle_puback(
         &mut self,
         now: Moment,
         id: PacketId,
+        position: Option<u64>,
         receipts: &mut Receipts,
     ) -> bool {
         let at = self.unacked.iter().position(|(sent, ..)| *sent == id);
         if let Some((_, channel, offset)) = at.and_then(|at| self.unacked.remove(at)) {
-            receipts.push(Kind::Acknowledged, channel, offset);
+            match position {
+                Some(position) => self.unconfirmed.push_back((position, channel, offset)),
+                None => receipts.push(Kind::Acknowledged, channel, offset),
+            }
             if let Some(first) = self.declined.first() {
                 self.turn = Some((*first, now + TURN));
                 self.declined
@@ -237,6 +248,16 @@ impl Membership {
             self.oldest_since = now;
         }
         at.is_some()
+    }
+
+    /// Sends the receipts that waited for the packets below this number.
+    pub(super) fn confirm_acks(&mut self, handled: u64, receipts: &mut Receipts) {
+        while let Some((_, channel, offset)) = self
+            .unconfirmed
+            .pop_front_if(|(position, ..)| *position <= handled)
+        {
+            receipts.push(Kind::Acknowledged, channel, offset);
+        }
     }
 
     /// Writes waiting records, as far as the buffer and the send window have room.

@@ -7,12 +7,15 @@
 mod consumer;
 mod dispatch;
 mod envelope;
+mod held_members;
 mod members;
 mod membership;
 mod suspension;
 
 #[cfg(test)]
 mod consumer_test;
+#[cfg(test)]
+mod held_members_test;
 
 use std::collections::{BTreeMap, BTreeSet};
 
