@@ -14,7 +14,7 @@ from messages import PERSISTENT, acknowledgement, numbered, payloads, publish, r
 from support import packets
 from support.client import WAIT
 from support.cluster import Cluster
-from support.packets import PINGRESP, PUBACK, PUBLISH, PUBREC, Message
+from support.packets import PINGRESP, PUBACK, PUBLISH, PUBREC, Message, Will
 from support.polling import until
 from support.spaces import Space
 
@@ -143,6 +143,81 @@ def test_a_held_publisher_acknowledges_its_commands_and_loses_nothing_beyond_the
         sending.result()
         device.publish(site.events, END)
         assert forwarded(webhook) == [payload.rstrip() for payload in sent]
+
+
+@pytest.mark.waits
+@pytest.mark.on(kinds=["broker"])
+def test_a_job_is_delivered_again_if_its_held_result_ends_with_the_connection(site):
+    with full_integration(site) as (integration, webhook):
+        source, held, other = site.connect_back_end(), site.connect_device("held"), site.connect_device("other")
+        assert held.subscribe("$share/workers/jobs") == [1]
+        source.publish("jobs", b"job")
+        job = held.take_message()
+        assert before_pingresp(held, packets.publish(site.events, b"lost", 1), acknowledgement(job)) == []
+        assert other.subscribe("$share/workers/jobs") == [1]
+        site.connect_device("held").ping()
+        source.publish("jobs", END)
+        jobs = [other.take_message() for _ in range(2)]
+        assert set(payloads(jobs)) == {b"job", END}
+
+        assert before_pingresp(other, packets.publish(site.events, b"result", 1), *map(acknowledgement, jobs)) == []
+        integration.cli("resume")
+        other.expect_id(PUBACK, 1)
+        source.publish(site.events, END)
+        assert forwarded(webhook) == [b"result"]
+
+        def backlog():
+            [group] = site.cluster.apis[0].get(f"/mainstay/v1/spaces/{site.id}/groups")["groups"]
+            return int(group.get("backlogMessages", 0))
+
+        until("the jobs are done", lambda: backlog() == 0, WAIT, 0.2)
+
+
+@pytest.mark.waits
+@pytest.mark.on(kinds=["broker"])
+def test_a_held_publisher_that_closes_at_once_has_its_will_and_leaves_no_copy(site):
+    with full_integration(site) as (integration, webhook):
+        back_end, device = site.connect_back_end(), site.connect_device(will=Will(site.state, "offline"))
+        assert back_end.subscribe(site.state) == [1]
+        device.publish(site.events, b"given up", wait=False)
+        device.drop()
+        assert back_end.message().payload == b"offline"
+        integration.cli("resume")
+        back_end.publish(site.events, END)
+        assert forwarded(webhook) == []
+
+
+@pytest.mark.waits
+@pytest.mark.on(kinds=["broker"])
+def test_a_full_integration_passes_qos_0_to_others_and_stores_resends_with_aliases_once(site):
+    stored, back_end, sent = create_stream(site, site.events), site.connect_back_end(), [b"first", b"second"]
+    with full_integration(site) as (integration, webhook):
+        assert back_end.subscribe(site.events) == [1]
+        device = site.connect_device5()
+        for payload in *sent, END:
+            device.publish(site.events, payload, 0)
+        assert payloads(back_end.until(END)) == sent and stored()[-2:] == sent
+
+        held = [packets.publish(site.events, payload.ljust(2_000), 1, number, dup=True, properties={"topic_alias": 1})
+                for number, payload in enumerate(sent, 1)]
+        # More than any buffer takes.
+        assert before_pingresp(device, *held * 300) == []
+        integration.cli("resume")
+        for packet_id in 1, 2:
+            device.expect_id(PUBACK, packet_id)
+        device.send(packets.publish(site.events, END, 1, 3, properties={}))
+        assert forwarded(webhook) == sent
+
+
+@pytest.mark.waits
+@pytest.mark.on("small_queues", kinds=["broker"])
+def test_a_back_end_drains_the_full_queue_that_publishers_fill_again(site):
+    leave_backlog(site, 1_000)
+    back_end = site.connect_back_end("back-end", **PERSISTENT)
+    # Beyond the send window, so the queue is no longer full.
+    earlier = receive(back_end, 600)
+    publish(site.connect_device5(), site.events, numbered(700))
+    assert payloads(earlier + receive(back_end, 1_100)) == numbered(1_000) + numbered(700)
 
 
 @pytest.mark.waits

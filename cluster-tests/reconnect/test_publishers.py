@@ -94,7 +94,7 @@ def test_a_closed_member_whose_results_are_held_gives_up_its_job_and_has_no_will
         # Each result changes the path, so it waits for the one before.
         results = [packets.publish("results", b"x", 1, number, retain=number % 2 == 1) for number in range(1, 100)]
         closed.send(*results, packets.answer(PUBACK, job.packet_id), packets.BYE)
-        # A member that stays connected is read ahead, and its PUBACK counts.
+        # A member that stays connected is read ahead, and under a full queue its PUBACK counts.
         if is_reset:
             closed.reset()
         else:

@@ -281,7 +281,10 @@ fn a_resend_with_a_topic_alias_is_dropped_unless_the_alias_has_changed() {
     rig.pass(MOMENT);
     rig.send(conn, &sent[1..].concat());
     let resends = sent.each_ref().map(|packet| resend(packet));
-    rig.send(conn, &resends.concat().repeat(3));
+    for packet in resends {
+        // More than the buffer takes.
+        rig.send(conn, &packet.repeat(16_000));
+    }
     // The same bytes are now a message for another topic.
     rig.send(conn, &[aliased("t", 2, 6), resend(&sent[4])].concat());
     assert_eq!(store(&mut rig), 1);
