@@ -1,7 +1,7 @@
 //! Decides in whose name a bridge publishes an inbound message, and what it does when a shard refuses the message.
 //!
 //! The remote broker forgets what the bridge acknowledges, and acknowledgements keep their order. So a message waits only
-//! for what ends without its own change, and never for a single device.
+//! for what ends without its own change, and never for a single device. It also waits for full dead letters.
 
 use crate::{
     access,
@@ -12,7 +12,7 @@ use crate::{
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InboundAction {
-    /// Acknowledge the message, and count it as refused.
+    /// Another attempt would fail too. The message becomes a dead letter, unless its device is disabled.
     Drop,
     /// Submit it again now: the submission was changed.
     Resubmit,

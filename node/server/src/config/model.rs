@@ -495,7 +495,7 @@ pub struct Limits {
     #[schemars(range(min = 1, max = 1_000_000))]
     pub user_subscriptions: Option<usize>,
     /// Maximum data buffered on this node for [slow consumers](../use/slow-consumers.md). Above it, the client that has been stalled
-    /// longest is disconnected. Default: 268,435,456.
+    /// longest is disconnected. Held publishers may use as much again. Default: 268,435,456.
     #[schemars(range(min = LEAST_UNREAD))]
     pub unread_bytes: usize,
     /// [Disk space](../operate/disk-space.md) to keep free in the data directory, in addition to space for the next snapshot; capped at a
