@@ -321,6 +321,8 @@ pub enum ShardEvent {
     AllNodesReached { id: RequestId },
     /// The log has dropped messages, for the counters of the node.
     MessagesDropped { reason: DropReason, copies: u64 },
+    /// The stored ones among the messages that the log has dropped.
+    MessagesDiscarded(crate::state::discards::Discards),
     /// The response to [`ControlRequest::Credit`]: the commands that all shards of the node may propose together.
     Credit(usize),
     /// Follows some [`ShardEvent::Backlog`]s of a broadcast. More come after [`ControlRequest::PortionTaken`].

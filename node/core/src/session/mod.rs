@@ -19,6 +19,9 @@ mod retained_cursor;
 mod sent_window;
 mod session_bug;
 mod subscription;
+mod suspension;
+#[cfg(test)]
+mod suspension_test;
 mod thin_vec;
 mod topic_aliases;
 mod unacked;
@@ -41,6 +44,7 @@ pub(crate) use received_ids::ReceivedIds;
 pub(crate) use retained_cursor::{Cursor, FilterAliases};
 pub use session_bug::SessionBug;
 pub(crate) use subscription::{PendingFilter, RoutedFilter, Subscription, UnansweredSubscribe};
+pub(crate) use suspension::ReadAccess;
 pub(crate) use thin_vec::ThinVec;
 pub(crate) use topic_aliases::TopicAliases;
 pub(crate) use unacked::AwaitedAck;

@@ -14,6 +14,7 @@ use crate::{
         packet_writer::PUMP_BYTES,
         queue_order::{QueueOrder, SendTime},
         sent_window::{DeliveryStep, SentWindow},
+        suspension::{ReadAccess, Suspension, Widening},
     },
     state::{
         catalog::TopicForm,
@@ -91,6 +92,7 @@ pub(crate) struct QueueDelivery {
     fetched: FetchedContents,
     /// Which messages the queue takes; see [`Backlog::filters`].
     filters: Option<SessionFilters>,
+    suspension: Option<Box<Suspension>>,
     planted: InjectedBug<SessionBug>,
 }
 
@@ -143,6 +145,7 @@ impl QueueDelivery {
             held_from: None,
             fetched: FetchedContents::default(),
             filters: backlog.filters.take(),
+            suspension: None,
             planted,
             backlog: Some(Box::new(backlog)),
         }
@@ -150,7 +153,8 @@ impl QueueDelivery {
 
     /// Below this position messages were sent, by this connection or an earlier one.
     pub(crate) fn sent_below(&self) -> u64 {
-        self.next.max(self.sent_before)
+        let passed = self.suspension.as_ref().map_or(0, |one| one.passed_below);
+        self.next.max(self.sent_before).max(passed)
     }
 
     /// How many messages the client has not acknowledged.
@@ -197,6 +201,19 @@ impl QueueDelivery {
     /// Every SUBSCRIBE has its SUBACK.
     pub(crate) fn release_new(&mut self) {
         self.held_from = None;
+        self.recheck_suspended();
+    }
+
+    /// The client's rules have changed. Returns whether the queue has to be pumped for that.
+    pub(crate) fn handle_new_rules(&mut self) -> bool {
+        let suspension = self.suspension.as_deref_mut();
+        suspension.map(Suspension::handle_new_rules).is_some()
+    }
+
+    fn recheck_suspended(&mut self) {
+        if let Some(suspension) = &mut self.suspension {
+            suspension.recheck();
+        }
     }
 
     /// Takes a newer state of the queue. Returns whether the client has to be closed, since it let its queue fill up. A
@@ -232,6 +249,7 @@ impl QueueDelivery {
     /// A SUBSCRIBE or UNSUBSCRIBE goes to the log.
     pub(crate) fn count_change(&mut self) {
         self.changes += 1;
+        self.recheck_suspended();
     }
 
     /// One of them has not gone there after all.
@@ -324,6 +342,7 @@ impl QueueDelivery {
             && self.received.is_empty()
             && !self.is_urgent
             && self.renumbering.is_none()
+            && (self.suspension.as_ref()).is_none_or(|one| one.widening != Widening::Due)
             && (self.is_deferred || self.has_unreported_acks())
     }
 
@@ -342,6 +361,12 @@ impl QueueDelivery {
         if let Some((position, id, is_requested @ false)) = &mut self.renumbering {
             *is_requested = true;
             return Some(SessionUpdate::Renumber(*position, *id));
+        }
+        if let Some(suspension) = &mut self.suspension
+            && suspension.widening == Widening::Due
+        {
+            suspension.widening = Widening::Requested;
+            return Some(SessionUpdate::WidenWindow);
         }
         let consume = (self.consume_requested <= self.consumed).then(|| self.poll_consume());
         consume.flatten().or_else(|| self.poll_forget())
@@ -391,7 +416,7 @@ impl QueueDelivery {
     }
 
     /// Writes as many messages as the send window and the buffer allow. `live` are the subscriptions that have their
-    /// SUBACK. `shared` are the messages of groups, which count towards the window too. `is_readable` is
+    /// SUBACK. `shared` are the messages of groups, which count towards the window too. `access` is
     /// asked with the canonical topic of each message, or its name by an alias.
     pub(crate) fn pump(
         &mut self,
@@ -399,7 +424,7 @@ impl QueueDelivery {
         pool: &mut Pool,
         live: &[Subscription],
         time: ClusterTime,
-        is_readable: impl Fn(&str) -> bool,
+        access: impl Fn(TopicForm, &str) -> ReadAccess,
     ) -> SentCounts {
         let mut pumped = SentCounts::default();
         let Some(mut backlog) = self.backlog.take() else {
@@ -418,13 +443,15 @@ impl QueueDelivery {
             }
             is_known
         });
-        while writer.len() < PUMP_BYTES && self.renumbering.is_none() {
+        let is_rewinding = self.suspension.is_some() && !self.rewind();
+        while writer.len() < PUMP_BYTES && self.renumbering.is_none() && !is_rewinding {
             let Some((position, entry)) = backlog.at_or_after(self.next) else {
                 break;
             };
             let is_held = self.held_from.is_some_and(|from| position >= from);
             if is_held && !entry.is_received && !is_of(live, &entry)
                 || self.order.holds(entry.message.number())
+                || (self.suspension.as_ref()).is_some_and(|one| one.is_stopped_at(position, time))
             {
                 break;
             }
@@ -458,23 +485,20 @@ impl QueueDelivery {
                     break;
                 };
                 let dup = position < sent_before;
-                if !is_readable(content.topic.as_str()) {
-                    pumped.skipped.unreadable += 1;
-                    // The client may hold the identifier of a QoS 2 message, which only a PUBREL frees.
-                    if dup && entry.qos == QoS::ExactlyOnce {
-                        self.received.push(position);
-                        pumped.taken_up += 1;
-                        DeliveryStep::Log
-                    } else {
-                        DeliveryStep::Nothing
-                    }
-                } else if !dup
+                let access = access(entry.form, content.topic.as_str());
+                if !dup
                     && content.body.is_expired(time)
                     && !planted.has(SessionBug::ExpiredDelivered)
                 {
                     // Expiry does not apply once delivery may have begun [MQTT-4.3.3-7].
                     pumped.skipped.expired += 1;
                     DeliveryStep::Nothing
+                } else if access != ReadAccess::Allowed {
+                    let message = (position, entry.qos);
+                    match self.pass_unreadable(access, &backlog, message, time, &mut pumped) {
+                        Some(awaits) => awaits,
+                        None => break,
+                    }
                 } else {
                     let subscription_ids = self.subscription_ids(live, &entry, &content);
                     let message = OutgoingPublish {
@@ -504,10 +528,66 @@ impl QueueDelivery {
         let unsent = backlog.next_message(self.next);
         self.order.handle_pumped(&backlog, unsent);
         let has_more = unsent.is_some_and(|(position, _)| position < backlog.window_end);
-        if has_more || self.sent.awaits_log() {
+        if has_more || self.sent.awaits_log() || self.sent.has_withheld() {
             self.backlog = Some(backlog);
         }
         pumped
+    }
+
+    /// Withholds or drops a message that the client may not read. `None` if the queue has to stop in front of it.
+    #[cold]
+    fn pass_unreadable(
+        &mut self,
+        access: ReadAccess,
+        backlog: &Backlog,
+        (position, qos): (u64, QoS),
+        time: ClusterTime,
+        pumped: &mut SentCounts,
+    ) -> Option<DeliveryStep> {
+        if access != ReadAccess::Denied {
+            let suspension = self.suspension.get_or_insert_default();
+            if access == ReadAccess::Suspended {
+                suspension.stop_at(position);
+                return None;
+            }
+            if self.sent.may_withhold(backlog.max_withheld()) {
+                if suspension.widening == Widening::Unneeded {
+                    suspension.widening = Widening::Due;
+                    // The client must not get more at once than before.
+                    self.window = self.window.min(backlog.window());
+                }
+                return Some(DeliveryStep::Withheld);
+            }
+            if suspension.block_at(position, time) {
+                return None;
+            }
+        }
+        pumped.skipped.unreadable += 1;
+        // The client may hold the identifier of a QoS 2 message, which only a PUBREL frees.
+        if position < self.sent_before && qos == QoS::ExactlyOnce {
+            self.received.push(position);
+            pumped.taken_up += 1;
+            return Some(DeliveryStep::Log);
+        }
+        Some(DeliveryStep::Nothing)
+    }
+
+    /// Goes back to the first withheld message, if those have to be checked again. Returns `false` while that waits for the
+    /// acknowledgements of later messages, since the window is ordered by position.
+    #[cold]
+    fn rewind(&mut self) -> bool {
+        let Some(suspension) = self.suspension.as_mut().filter(|one| one.is_rewinding) else {
+            return true;
+        };
+        if self.sent.has_withheld() {
+            let Some(first) = self.sent.take_withheld() else {
+                return false;
+            };
+            suspension.passed_below = suspension.passed_below.max(self.next);
+            self.next = first;
+        }
+        suspension.is_rewinding = false;
+        true
     }
 
     /// The identifier of the next message, or `None` if the log has to give it another first. This is decided even for a message

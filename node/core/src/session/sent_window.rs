@@ -21,6 +21,8 @@ pub(super) enum DeliveryStep {
     /// The client has it; PUBREL leaves when the log knows that [MQTT-4.3.3-1].
     Log,
     Pubcomp,
+    /// The message was not sent, since its subscription is suspended; see [`super::suspension`].
+    Withheld,
     Nothing,
 }
 
@@ -62,6 +64,9 @@ pub(super) struct SentWindow {
     acked_front: u32,
     /// How many have an identifier that a group could use.
     group_ids: u32,
+    /// How many of the unacknowledged messages are withheld, and their bytes.
+    withheld: u32,
+    withheld_bytes: u64,
     /// How many await the log.
     logging: u32,
     /// None below this position does.
@@ -74,7 +79,25 @@ impl SentWindow {
     }
 
     pub(super) fn unacked(&self) -> usize {
-        self.unacked as usize
+        (self.unacked - self.withheld) as usize
+    }
+
+    pub(super) fn has_withheld(&self) -> bool {
+        self.withheld > 0
+    }
+
+    /// Whether fewer messages and bytes are withheld than these limits.
+    pub(super) fn may_withhold(&self, (messages, bytes): (u32, u64)) -> bool {
+        self.withheld < messages && self.withheld_bytes < bytes
+    }
+
+    /// Empties a window that has only withheld messages, and returns the first position.
+    pub(super) fn take_withheld(&mut self) -> Option<u64> {
+        let first = self.sent.front()?.position;
+        (self.sent.len() == self.withheld as usize).then(|| {
+            *self = Self::default();
+            first
+        })
     }
 
     pub(super) fn unacked_qos_2(&self) -> usize {
@@ -153,6 +176,13 @@ impl SentWindow {
         self.logging -= u32::from(from == DeliveryStep::Log);
         self.unacked_qos_2 += u32::from(to.is_of_qos_2());
         self.unacked_qos_2 -= u32::from(from.is_of_qos_2());
+        if to == DeliveryStep::Withheld {
+            self.withheld += 1;
+            self.withheld_bytes += u64::from(self.sent[at].bytes);
+        } else if from == DeliveryStep::Withheld {
+            self.withheld -= 1;
+            self.withheld_bytes -= u64::from(self.sent[at].bytes);
+        }
         if to == DeliveryStep::Nothing {
             self.unacked -= 1;
             self.extend_acked_front();

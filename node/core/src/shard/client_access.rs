@@ -316,6 +316,8 @@ impl Shard {
             return;
         };
         let space = connection.space_id();
+        let queue = connection.persistent.as_mut();
+        let has_suspension = queue.is_some_and(|queue| queue.handle_new_rules());
         let dropped = connection
             .outbound
             .drop_waiting(|name| !permissions.allows_name(&space, name, &table.catalog));
@@ -328,7 +330,7 @@ impl Shard {
         connection.set(Flag::ChecksReads, false);
         self.subscriptions.outdate_match();
         self.check_reads_of(slot, filters.iter());
-        if dropped > 0 {
+        if dropped > 0 || has_suspension {
             self.fill_output(now, slot);
         }
     }

@@ -1,12 +1,14 @@
 //! What a shard counts: plain integers, which the driver adds to the metrics once a round.
 
 use crate::{
+    ids::Principal,
     protocol::{
         codec::Kind,
         reason::{CloseReason, DropReason},
     },
     session::SkippedCounts,
     shard::Scope,
+    state::discards::{Discard, Discards},
 };
 
 /// Types of packets; the index is the number of section 2.2.1, 0 and 15 stay zero.
@@ -25,6 +27,8 @@ pub struct Counters {
     pub delivered: [u64; 3],
     /// Messages or copies dropped, in the order of [`DropReason::ALL`].
     pub dropped: [u64; DropReason::ALL.len()],
+    /// The stored ones among the dropped messages.
+    pub discards: Discards,
     /// Connections closed, in the order of [`CloseReason::ALL`].
     pub closed: [u64; CloseReason::ALL.len()],
     /// Publishes and wills that were refused: without the right to the topic, and wills that are too large.
@@ -107,6 +111,21 @@ impl Counters {
             self.dropped(DropReason::Expired, skipped.expired);
             self.dropped(DropReason::TooLarge, skipped.too_large);
             self.dropped(DropReason::NotAuthorized, skipped.unreadable);
+        }
+    }
+
+    /// As [`Self::skipped`], for messages from a queue or group.
+    #[inline]
+    pub(super) fn skipped_stored(&mut self, skipped: SkippedCounts, login: &Principal) {
+        if skipped != SkippedCounts::default() {
+            self.skipped(skipped);
+            for (reason, messages) in [
+                (DropReason::TooLarge, skipped.too_large),
+                (DropReason::NotAuthorized, skipped.unreadable),
+            ] {
+                self.discards
+                    .add(Discard::of_login(reason, *login), messages);
+            }
         }
     }
 

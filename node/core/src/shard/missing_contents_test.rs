@@ -123,7 +123,7 @@ fn a_message_that_is_brought_back_before_it_is_asked_for_is_asked_for_all_the_sa
         &mut pool,
         &[],
         Default::default(),
-        |_| true,
+        |_, _| crate::session::ReadAccess::Allowed,
     );
     message.bring_back().unwrap();
     let wanted = session.poll_fetch().expect("the missed one is wanted");

@@ -400,6 +400,7 @@ impl Shard {
             } => self.handle_stream_changed(now, spool, state, positions),
             ShardEvent::AllNodesReached { id } => self.handle_barrier_reached(now, id),
             ShardEvent::MessagesDropped { reason, copies } => self.counters.dropped(reason, copies),
+            ShardEvent::MessagesDiscarded(discards) => self.counters.discards.merge(&discards),
         }
         self.close_slow_consumers(now);
     }

@@ -6,7 +6,7 @@ use super::{persistent_test::Home, test_rig::Rig};
 use crate::{
     ids::{Epoch, LogPosition},
     protocol::codec::QoS,
-    session::{AwaitedAck, ConnectOptions, Outbound, Pool, QueueDelivery},
+    session::{AwaitedAck, ConnectOptions, Outbound, Pool, QueueDelivery, ReadAccess},
     state::{injected_bug::InjectedBug, persistent_sessions::Backlog},
     time::ClusterTime,
 };
@@ -43,7 +43,9 @@ fn a_client_that_acknowledges_nothing_gets_a_full_window_wherever_the_identifier
             assert!(taken.iter().all(|id| outbound.unacked().contains(*id)));
 
             let (output, time) = (outbound.writer_and_unacked(), ClusterTime::default());
-            let sent = queue.pump(output, &mut Pool::default(), &[], time, |_| true);
+            let sent = queue.pump(output, &mut Pool::default(), &[], time, |_, _| {
+                ReadAccess::Allowed
+            });
 
             let of_queue = u64::from(WINDOW - of_groups);
             assert_eq!(sent.published[1], of_queue, "{of_groups} from {start}");
@@ -97,7 +99,9 @@ fn the_queue_waits_for_an_identifier_that_a_message_of_a_group_has_kept() {
     let kept = outbound.unacked().take(QOS).unwrap();
     let mut pump = |outbound: &mut Outbound| {
         let (output, time) = (outbound.writer_and_unacked(), ClusterTime::default());
-        let sent = queue.pump(output, &mut Pool::default(), &[], time, |_| true);
+        let sent = queue.pump(output, &mut Pool::default(), &[], time, |_, _| {
+            ReadAccess::Allowed
+        });
         sent.published[1]
     };
 

@@ -5,15 +5,17 @@
 //! session on its connection, sends what is in its queue, and asks the log for each change of it. The log ends the session:
 //! `state/replica/apply/sessions.rs` when the client connects with clean session 1, `apply/clock.rs` when it was away too long.
 
+use std::cell::LazyCell;
+
 use crate::{
     cluster::shard_messages::{ControlRequest, KeptSubscriptions, RequestId, ResumedSession},
     ids::ConnId,
     protocol::{
-        codec::{Kind, PacketId, ReasonCode, SubackCode},
+        codec::{Kind, PacketId, QoS, ReasonCode, SubackCode},
         reason::CloseReason,
         topic::TopicFilter,
     },
-    session::{Contents, ControlPacket, PendingFilter, QueueDelivery},
+    session::{Contents, ControlPacket, PendingFilter, QueueDelivery, ReadAccess, Subscription},
     shard::{
         Fetch, Shard,
         confirmations::Requester,
@@ -344,12 +346,32 @@ impl Shard {
             connection.key.principal,
             self.access.permissions(slot).zip(self.cluster.catalog()),
         );
-        let is_readable = |name: &str| match rules {
-            Some((rules, catalog)) => rules.allows_name(&principal.space, name, catalog),
-            None => !is_of_other(&principal, PRESENCE, name),
+        let is_granted = |one: &Subscription| {
+            let filters = one.routes.iter().map(|route| &route.filter);
+            rules.is_none_or(|(rules, _)| rules.reads_any(filters))
         };
-        let pumped = persistent.pump(output, &mut self.buffers, live, time, is_readable);
-        self.counters.skipped(pumped.skipped);
+        // Below feature level 11, the send window cannot grow for withheld messages.
+        let has_others = LazyCell::new(|| {
+            self.cluster.has_level_11()
+                && (live.iter()).any(|one| one.qos != QoS::AtMostOnce && is_granted(one))
+        });
+        let access = |form, name: &str| {
+            let is_readable = match rules {
+                Some((rules, catalog)) => rules.allows_name(&principal.space, name, catalog),
+                None => !is_of_other(&principal, PRESENCE, name),
+            };
+            if is_readable {
+                ReadAccess::Allowed
+            } else if !(live.iter()).any(|one| one.takes(form, name) && !is_granted(one)) {
+                ReadAccess::Denied
+            } else if *has_others {
+                ReadAccess::SuspendedBesideOthers
+            } else {
+                ReadAccess::Suspended
+            }
+        };
+        let pumped = persistent.pump(output, &mut self.buffers, live, time, access);
+        self.counters.skipped_stored(pumped.skipped, &principal);
         let wanted = persistent.poll_fetch();
         for (qos, messages) in pumped.published.into_iter().enumerate() {
             self.counters.delivered(qos, messages);

@@ -49,6 +49,13 @@ impl<K: Ord + Copy> Deadlines<K> {
         due.map(|(_, key)| *key)
     }
 
+    /// The items whose deadline is exactly `latest`, which no other exceeds.
+    pub(super) fn last(&self, latest: ClusterTime) -> impl Iterator<Item = K> {
+        let last = self.by_time.iter().rev();
+        last.take_while(move |(at, _)| *at == latest)
+            .map(|(_, key)| *key)
+    }
+
     /// All items in the order of their keys.
     pub(super) fn iter(&self) -> impl Iterator<Item = (K, ClusterTime)> {
         self.by_key.iter().map(|(key, at)| (*key, *at))

@@ -8,6 +8,8 @@ mod stored_qos;
 
 pub mod spools;
 
+pub mod discards;
+
 pub mod integrations;
 
 pub mod streams;

@@ -184,10 +184,8 @@ fn has_unreadable_replay(state: &Replica, backlog: SpoolId, lost: &[ChunkInfo]) 
 fn group_cause(state: &Replica, group: &Group) -> StallCause {
     if group.connected > 0 {
         StallCause::Unacknowledged
-    } else if group
-        .members
-        .keys()
-        .all(|key| state.is_suspended(group, key))
+    } else if !group.members.is_empty()
+        && (group.members.keys()).all(|key| state.is_suspended(group, key))
     {
         StallCause::Suspended
     } else {

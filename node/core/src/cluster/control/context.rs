@@ -74,6 +74,13 @@ impl Context<'_> {
         (has_presence || self.has_integration(key)).then(|| self.wall_clock.read(self.now))
     }
 
+    /// The wall clock, if a release has to carry it with its cause. The cause decides whether a member's groups outlast it.
+    pub(super) fn release_time(&self, key: &SessionKey) -> Option<WallTime> {
+        let is_member =
+            self.state.level() >= FeatureLevel::RELEASE_0_7 && self.state.groups().is_member(key);
+        (is_member.then(|| self.wall_clock.read(self.now))).or_else(|| self.event_time(key))
+    }
+
     /// Or a stream.
     pub(super) fn has_integration(&self, key: &SessionKey) -> bool {
         let routes = self.state.integrations().routes();

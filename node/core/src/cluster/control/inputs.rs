@@ -563,6 +563,11 @@ impl Control {
                 reason,
                 copies,
             } if *incarnation == own => running.dropped_messages.add(*reason, *copies),
+            Effect::MessagesDiscarded {
+                incarnation,
+                discard,
+                copies,
+            } if *incarnation == own => running.dropped_messages.discards.add(**discard, *copies),
             Effect::GroupChanged(spool) | Effect::IntegrationChanged(spool) => {
                 running.spools.handle_changed(*spool);
                 running.handle_routes_changed(index);
@@ -581,6 +586,7 @@ impl Control {
             Effect::Gap { .. }
             | Effect::DeviceOffline { .. }
             | Effect::MessagesDropped { .. }
+            | Effect::MessagesDiscarded { .. }
             | Effect::RetainedScanPaused { .. } => {}
             // They were handled above.
             Effect::NodeUp { .. } | Effect::NodeDown { .. } => {}

@@ -214,7 +214,7 @@ impl RunningIncarnation {
                 why,
             } => {
                 self.blocked_publishes.remove_connection(context, epoch);
-                let cause = context.event_time(&key).map(|at| (at, why));
+                let cause = context.release_time(&key).map(|at| (at, why));
                 let former = context.state.appending_predecessor(&key, epoch);
                 let former = former
                     .filter(|_| publishes_will)

@@ -53,6 +53,7 @@ pub(super) fn of(command: &Command) -> usize {
             | Command::LimitSpools { .. }
             | Command::ReportDisk { .. }
             | Command::SkipChunk(_)
+            | Command::DeleteGroup(_)
             | Command::RemoveMember { .. }
             | Command::ForgetNode { .. } => 0,
             Command::UpdateSession { update, .. } => of_update(update),
@@ -87,6 +88,7 @@ fn of_update(update: &SessionUpdate) -> usize {
         SessionUpdate::Consume(_)
         | SessionUpdate::Renumber(..)
         | SessionUpdate::ScanRetained
+        | SessionUpdate::WidenWindow
         | SessionUpdate::ReleasePacketId(_) => 0,
     }
 }

@@ -155,7 +155,8 @@ impl Shard {
             receipts: &mut self.groups.receipts,
         };
         let pumped = membership.pump(now, self.cluster.clock.read(now), &mut output);
-        self.counters.skipped(pumped.skipped);
+        self.counters
+            .skipped_stored(pumped.skipped, &connection.key.principal);
         if pumped.published != [0; 3] {
             for (qos, messages) in pumped.published.into_iter().enumerate() {
                 self.counters.delivered(qos, messages);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
         codec::{QoS, SubscriptionOptions},
         topic::TopicFilter,
     },
-    state::catalog::TopicForm,
+    state::catalog::{Catalog, TopicForm},
 };
 
 /// Names a group within its space. The granted filters are part of it: by the text alone, two devices on
@@ -59,9 +59,25 @@ pub struct Group {
     pub connected: u32,
     /// The Maximum Packet Size of the members that have one.
     pub max_packets: OrdMap<Arc<SessionKey>, u32>,
+    /// The offline members whose last connection sent DISCONNECT. Empty below feature level 11.
+    pub(crate) disconnected: OrdSet<Arc<SessionKey>>,
+    /// The login of the last member, while there is none. `None` below feature level 11.
+    pub(super) last_login: Option<Principal>,
 }
 
 impl Group {
+    /// Whether an `allow join` rule names the group; O(log n). A group of devices can only predate such a rule, and is not reserved.
+    pub fn is_reserved(&self, catalog: &Catalog) -> bool {
+        self.kind != LoginKind::Device
+            && (catalog.reservations()).contains(self.space, self.name.group())
+    }
+
+    /// The login that the backlog counts for: that of the first member, or of the last one that has left.
+    pub fn login(&self) -> Option<Principal> {
+        let first = self.members.get_min().map(|(key, _)| key.principal);
+        first.or(self.last_login)
+    }
+
     pub(crate) fn members_of(
         &self,
         login: Principal,

@@ -20,8 +20,10 @@ use crate::{
 
 const FIRST_SPOOL: SpoolId = SpoolId(LogPosition(0));
 const LAST_SPOOL: SpoolId = SpoolId(LogPosition(u64::MAX));
+/// The deadline of a kept group until the next step of the clock, which may be a minute behind.
+const NOT_BEGUN: ClusterTime = ClusterTime(u64::MAX);
 
-/// A clone is O(1). `spaces`, `memberships`, `logins` and `consumers` are indexes of `groups`.
+/// A clone is O(1). `spaces`, `memberships`, `logins`, `last_logins` and `consumers` are indexes of `groups`.
 #[derive(Clone, Debug, Default)]
 pub struct Groups {
     groups: OrdMap<SpoolId, Arc<Group>>,
@@ -30,6 +32,7 @@ pub struct Groups {
     memberships: OrdMap<Arc<SessionKey>, OrdMap<TopicFilter, SpoolId>>,
     /// How many members each login has in a group; never 0.
     logins: OrdMap<(Principal, SpoolId), u32>,
+    last_logins: OrdSet<(Principal, SpoolId)>,
     consumers: OrdSet<(Incarnation, SpoolId)>,
     /// Until when groups outlast their members.
     kept: Deadlines<SpoolId>,
@@ -76,6 +79,10 @@ pub enum Record {
     },
     Kept(SpoolId, ClusterTime),
     MaxPacket(SpoolId, Arc<SessionKey>, u32),
+    /// An offline member whose last connection sent DISCONNECT. This and the following are absent before feature level 11.
+    Disconnected(SpoolId, Arc<SessionKey>),
+    /// The login of the last member of a kept group.
+    LastLogin(SpoolId, Principal),
 }
 
 impl Groups {
@@ -114,18 +121,32 @@ impl Groups {
 
     /// When the first kept group expires.
     pub(crate) fn next_expiry(&self) -> Option<ClusterTime> {
-        self.kept.earliest()
+        self.kept.earliest().filter(|at| *at != NOT_BEGUN)
     }
 
-    /// The kept groups that have expired, in the order of their spools.
-    pub(crate) fn expired(&self, now: ClusterTime) -> Vec<SpoolId> {
-        let mut expired = Vec::from_iter(self.kept.due(now));
+    /// The first `max` kept groups that have expired, in the order of their spools.
+    pub(crate) fn expired(&self, now: ClusterTime, max: usize) -> Vec<SpoolId> {
+        let mut expired = Vec::from_iter(self.kept.due(now).take(max));
         expired.sort_unstable();
         expired
     }
 
     pub(crate) fn is_kept(&self, spool: SpoolId) -> bool {
         self.kept.get(&spool).is_some()
+    }
+
+    /// When a kept group expires; `None` also before [`Self::start_expiry`].
+    pub fn kept_until(&self, spool: SpoolId) -> Option<ClusterTime> {
+        self.kept.get(&spool).filter(|at| *at != NOT_BEGUN)
+    }
+
+    /// Whether [`Self::start_expiry`] has anything to do.
+    pub(crate) fn awaits_step(&self) -> bool {
+        self.kept.last(NOT_BEGUN).next().is_some()
+    }
+
+    pub(crate) fn is_member(&self, key: &SessionKey) -> bool {
+        self.memberships.contains_key(key)
     }
 
     /// The group that a session has joined by this filter.
@@ -138,9 +159,16 @@ impl Groups {
         own.map_or_else(Vec::new, |own| own.values().copied().collect())
     }
 
-    /// Whether the sessions of a login are in at least `count` groups.
+    /// Whether a login has at least `count` groups: those that its sessions are in, and those that they have left behind.
     pub(crate) fn has_groups(&self, login: &Principal, count: usize) -> bool {
-        count == 0 || self.of_login(*login).nth(count - 1).is_some()
+        let joined = self.of_login(*login).map(|(spool, _)| spool);
+        count == 0 || joined.chain(self.left_by(*login)).nth(count - 1).is_some()
+    }
+
+    /// The groups without members whose last member was of this login, oldest first.
+    pub(crate) fn left_by(&self, login: Principal) -> impl Iterator<Item = SpoolId> {
+        let own = (login, FIRST_SPOOL)..=(login, LAST_SPOOL);
+        self.last_logins.range(own).map(|(_, spool)| *spool)
     }
 
     /// The groups in which a session of this login is a member.
@@ -251,6 +279,8 @@ impl Groups {
             members: OrdMap::new(),
             connected: 0,
             max_packets: OrdMap::new(),
+            disconnected: OrdSet::new(),
+            last_login: None,
         };
         self.groups.insert(spool, Arc::new(group));
         true
@@ -277,14 +307,46 @@ impl Groups {
         }
     }
 
-    /// Lets a group outlast its members, which an edit has locked out.
+    /// Lets a group outlast its members.
     pub fn keep(&mut self, spool: SpoolId, until: ClusterTime) {
         self.kept.set(spool, until);
+    }
+
+    /// As [`Self::keep`], with the deadline that the next [`Self::start_expiry`] gives it.
+    pub(crate) fn keep_from_next_step(&mut self, spool: SpoolId) {
+        self.keep(spool, NOT_BEGUN);
+    }
+
+    /// Sets the deadline of up to `max` kept groups that have none.
+    pub(crate) fn start_expiry(&mut self, until: ClusterTime, max: usize) {
+        for spool in Vec::from_iter(self.kept.last(NOT_BEGUN).take(max)) {
+            self.keep(spool, until);
+        }
     }
 
     /// Undoes [`Self::keep`]. Returns whether the group has no member, which ends it.
     pub(crate) fn stop_keeping(&mut self, spool: SpoolId) -> bool {
         self.kept.remove(spool) && self.remove_if_empty(spool)
+    }
+
+    pub(crate) fn set_last_login(&mut self, spool: SpoolId, login: Option<Principal>) {
+        if self.get(spool).is_some_and(|one| one.last_login != login)
+            && let Some(group) = self.groups.get_mut(&spool).map(Arc::make_mut)
+        {
+            if let Some(before) = std::mem::replace(&mut group.last_login, login) {
+                self.last_logins.remove(&(before, spool));
+            }
+            self.last_logins.extend(login.map(|login| (login, spool)));
+        }
+    }
+
+    /// Follows [`Self::disconnect_member`] if the member has sent DISCONNECT.
+    pub(crate) fn note_disconnect(&mut self, spool: SpoolId, key: &SessionKey) {
+        if let Some(group) = self.groups.get_mut(&spool).map(Arc::make_mut)
+            && let Some((key, _)) = group.members.get_key_value(key)
+        {
+            group.disconnected.insert(Arc::clone(key));
+        }
     }
 
     pub(crate) fn set_max_packet(
@@ -303,6 +365,7 @@ impl Groups {
 
     /// Adds or replaces a member. The session must not be in another group by the same filter.
     pub(crate) fn set_member(&mut self, spool: SpoolId, key: Arc<SessionKey>, member: Member) {
+        self.set_last_login(spool, None);
         let Some(group) = self.groups.get_mut(&spool).map(Arc::make_mut) else {
             return;
         };
@@ -322,6 +385,7 @@ impl Groups {
             && let Some(member) = group.members.get_mut(key)
         {
             group.connected -= u32::from(member.connection.take().is_some());
+            group.disconnected.remove(key);
         }
     }
 
@@ -361,6 +425,7 @@ impl Groups {
             }
         }
         self.set_consumer(spool, None);
+        self.set_last_login(spool, None);
         self.groups.remove(&spool);
         true
     }
@@ -389,7 +454,12 @@ impl Groups {
             let limits = group.max_packets.iter();
             let limits =
                 limits.map(move |(key, max)| Record::MaxPacket(spool, Arc::clone(key), *max));
-            std::iter::once(head).chain(members).chain(limits)
+            let disconnected = group.disconnected.iter();
+            let disconnected =
+                disconnected.map(move |key| Record::Disconnected(spool, Arc::clone(key)));
+            let last_login = group.last_login.map(|one| Record::LastLogin(spool, one));
+            let details = limits.chain(disconnected).chain(last_login);
+            std::iter::once(head).chain(members).chain(details)
         });
         groups.chain(
             self.kept
@@ -439,6 +509,17 @@ impl Groups {
                     return Err("a maximum packet size is of a member");
                 }
                 self.set_max_packet(spool, &key, Some(max));
+            }
+            Record::Disconnected(spool, key) => {
+                if !self.memberships(&key).contains(&spool) {
+                    return Err("a session that has left a group by DISCONNECT is its member");
+                }
+                self.note_disconnect(spool, &key);
+            }
+            Record::LastLogin(spool, login) => {
+                let group = self.get(spool).filter(|group| group.members.is_empty());
+                group.ok_or("only a group without members has a last login")?;
+                self.set_last_login(spool, Some(login));
             }
             Record::Member(spool, key, member) => {
                 let fits = self.get(spool).is_some_and(|group| {

@@ -85,6 +85,15 @@ impl Backlog {
         self.queue.queue.limits.bytes
     }
 
+    /// See [`super::SessionLimits::max_withheld`].
+    pub(crate) fn max_withheld(&self) -> (u32, u64) {
+        self.queue.queue.limits.max_withheld()
+    }
+
+    pub(crate) fn window(&self) -> u16 {
+        self.queue.queue.window()
+    }
+
     /// The entry at a position.
     pub(crate) fn get(&self, position: u64) -> Option<QueueEntry> {
         let (_, entry) = self.entry(position..position.checked_add(1)?)?;

@@ -178,6 +178,7 @@ impl PersistentSessions {
         let limited = &mut changed[place];
         limited.sessions += 1;
         self.counts.dropped += limited.dropped.len() as u64;
+        self.overflows.add(number, limited.dropped.len() as u64);
         if let Some(usage) = self.spaces.get_mut(&space) {
             usage.bytes -= before.bytes - limited.after.bytes;
         }

@@ -117,6 +117,8 @@ impl PersistentSessions {
                 self.counts.dropped += 1;
                 removed.add(message.number(), &mut self.held);
             }
+            self.overflows
+                .add(subscriber.session, dropped as u64 + u64::from(!is_in));
             if !queue.is_away {
                 receiving.push(ReceivingSession {
                     session: subscriber.session,

@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
+    limits::SWEEP_BATCH,
     state::persistent_sessions::{
         PersistentSessions, SessionLimits, SessionNumber, SessionQueue,
         held_messages::HeldMessages,
@@ -70,6 +71,20 @@ impl PersistentSessions {
         }
         self.count_expired(expired);
         next
+    }
+
+    /// The length of a queue, without the expired ones among its first [`SWEEP_BATCH`] messages.
+    pub(crate) fn unexpired_messages(&self, number: SessionNumber) -> u64 {
+        let Some(queue) = self.queue(number) else {
+            return 0;
+        };
+        let mut messages = u64::from(queue.messages);
+        if messages > 0 && self.held.has_expired(self.now) {
+            let first = queue.references(0..u64::MAX).take(SWEEP_BATCH);
+            let expired = first.filter(|(_, one)| self.held.expiry(*one) <= self.now);
+            messages -= expired.count() as u64;
+        }
+        messages
     }
 
     /// [`Self::count_expired`] must follow the last call.

@@ -36,6 +36,13 @@ pub struct SessionLimits {
 }
 
 impl SessionLimits {
+    /// How many messages and bytes of suspended subscriptions a connection may withhold. They stay in the send window, which has
+    /// half of the queue at most, and whose packet identifiers must stay below those of groups.
+    pub(crate) fn max_withheld(&self) -> (u32, u64) {
+        const MAX_MESSAGES: u32 = 8_000;
+        (MAX_MESSAGES.min(self.messages / 4), self.bytes / 4)
+    }
+
     /// Those in the settings of a node.
     pub fn of(limits: &Limits) -> Self {
         let seconds = limits.session_expiry.as_secs();

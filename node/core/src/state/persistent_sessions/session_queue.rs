@@ -182,6 +182,12 @@ impl SessionQueue {
             || self.bytes > limits.bytes.saturating_mul(times.into())
     }
 
+    /// Whether a connection could withhold twice its messages. The margin is for messages that one entry adds together.
+    pub(crate) fn is_far_from_withholding_limit(&self) -> bool {
+        let (messages, bytes) = self.limits.max_withheld();
+        self.messages < messages / 2 && self.bytes < bytes / 2
+    }
+
     /// Whether messages that wait in front of others were dropped, since it was full.
     pub fn has_dropped(&self) -> bool {
         !self.dropped.is_empty()

@@ -15,6 +15,7 @@ use crate::{
         block::ExtendedBlocks,
         entry::bytes_of,
         held_messages::{HeldMessages, RemovedReferences},
+        message_counts::Overflows,
         persistent_session::{DeliveryPaths, NOT_BEGUN},
         queued_filters::Subscribers,
         reference::Reference,
@@ -53,6 +54,7 @@ pub struct PersistentSessions {
     pub(super) now: Tick,
     /// How many copies were removed for that since the state was loaded.
     pub(crate) expired: u64,
+    pub(crate) overflows: Overflows,
 }
 
 /// A session that a connection took over or began.
@@ -166,6 +168,19 @@ impl PersistentSessions {
         if let Some((session, queue)) = self.sessions.get(&number).zip(self.queues.get_mut(&number))
         {
             queue.fit_window(asked, session.sent, self.window_unit);
+        }
+    }
+
+    /// Lets the send window cover the most messages that a connection withholds, and [`super::WINDOW`] further ones. It never
+    /// shrinks, since the connection may have sent all of it.
+    pub(crate) fn widen_window(&mut self, number: SessionNumber) {
+        if let Some(shared) = self.queues.get_mut(&number) {
+            let limits = shared.queue.limits;
+            let wanted = u64::from(limits.max_withheld().0) + super::WINDOW;
+            let allowed = wanted.min((limits.messages / 2).into()) as u16;
+            if allowed > shared.queue.window {
+                shared.own().set_window(allowed);
+            }
         }
     }
 
@@ -326,7 +341,8 @@ impl PersistentSessions {
     }
 
     /// Counts a message that did not come into a queue, since there was no room.
-    pub(crate) fn count_refused(&mut self) {
+    pub(crate) fn count_refused(&mut self, number: SessionNumber) {
+        self.overflows.add(number, 1);
         self.counts.queued += 1;
         self.counts.dropped += 1;
     }

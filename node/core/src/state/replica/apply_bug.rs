@@ -32,4 +32,8 @@ pub enum ApplyBug {
     WrongPartition,
     /// A data group stores the messages of an ended connection whenever they arrive.
     FenceOmitted,
+    /// The messages in the queue of a session that ends are not reported.
+    SilentDrop,
+    /// A group ends with its last member, whatever has ended that member's session.
+    GroupEndsWithConnection,
 }

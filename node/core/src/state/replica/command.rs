@@ -26,7 +26,7 @@ use crate::{
         integrations::{ClientPeer, ForwardingReport},
         persistent_sessions::{PersistentSubscription, SessionLimits},
         replica::{FeatureLevel, SpaceLimits},
-        spools::{Block, ChunkInfo, PartitionId, SpoolLimits},
+        spools::{Block, ChunkInfo, PartitionId, SpoolId, SpoolLimits},
         streams::{PositionUpdate, ReplayCounts},
     },
     time::{ClusterTime, WallTime},
@@ -263,6 +263,8 @@ pub enum Command {
         node: NodeId,
         share: u64,
     },
+    /// Deletes a group that has no member, with its backlog. From feature level 11 on.
+    DeleteGroup(SpoolId),
 }
 
 /// Refuses a second level of [`Command::WithToken`], so that no input can exhaust the stack.
@@ -397,6 +399,8 @@ pub enum SessionUpdate {
     Renumber(u64, PacketId),
     /// Continues the search for the retained messages of new subscriptions. From feature level 11 on.
     ScanRetained,
+    /// Makes room in the send window for the messages that the connection withholds. From feature level 11 on.
+    WidenWindow,
 }
 
 impl Entry {

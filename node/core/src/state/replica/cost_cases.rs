@@ -245,6 +245,7 @@ fn session_updates() -> Cases<SessionUpdate> {
             SessionUpdate::Subscribe(vec![subscription("$devices/none/+", QoS::AtLeastOnce)])
         }),
         ("continue no search", |_| SessionUpdate::ScanRetained),
+        ("widen the send window", |_| SessionUpdate::WidenWindow),
         ("consume", |_| SessionUpdate::Consume(1)),
         ("receive", |_| SessionUpdate::Receive(vec![0])),
         ("release a packet ID", |_| {
@@ -266,6 +267,15 @@ fn groups_and_spools() -> Cases<Command> {
         ("leave a group", |c| Command::LeaveGroup {
             epoch: c.epoch(&online()),
             asked: shared("gown", &topic("own")),
+        }),
+        ("delete a group without members", |c| {
+            let (key, spool) = (online(), c.group());
+            c.run(c.release(&key));
+            c.run(Command::Claim(Claim {
+                session: None.into(),
+                ..persistent_claim(&key)
+            }));
+            Command::DeleteGroup(spool)
         }),
         ("append", |c| append(c.backlog(), 100)),
         ("append at twice the limit", |c| append(c.group(), 5_000)),

@@ -435,13 +435,19 @@ impl Cluster {
         self.connect(&device_key(space, &name("d"), "device"));
         self.connect(&device_key(space, &name("d"), "device"));
 
-        // A group whose only member is disabled is kept.
+        // A group whose only member is disabled is kept when the session ends.
         self.run(access(create_user(space, &name("k"), UserRole::READ_WRITE)));
         let epoch = self.connect(&user_key(space, &name("k"), "kept"));
         self.run(join(epoch, &name("k"), UNUSED_TOPIC));
         self.run(access(
             self.update_user(&name("k"), |user| user.is_disabled = true),
         ));
+        let key = user_key(space, &name("k"), "kept");
+        let terms = ReleaseTerms {
+            at: self.state.clock.time,
+            expiry_secs: Some(0),
+        };
+        self.run(Command::release(key, epoch, false, 0, Some(terms), None));
     }
 
     /// A message at QoS 1 that expires after `seconds`.

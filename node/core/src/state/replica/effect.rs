@@ -17,6 +17,7 @@ use crate::{
     },
     state::{
         catalog::{Conflict, RevokedAccess},
+        discards::Discard,
         persistent_sessions::{Message, QueuedFilter, SessionNumber},
         replica::{ConnectDate, Lane},
         spools::{Chunk, SpoolId},
@@ -170,6 +171,12 @@ pub enum Effect {
     MessagesDropped {
         incarnation: Incarnation,
         reason: DropReason,
+        copies: u64,
+    },
+    /// Some of the dropped messages were stored, and an operator has to learn of them. The same node reports them.
+    MessagesDiscarded {
+        incarnation: Incarnation,
+        discard: Box<Discard>,
         copies: u64,
     },
     /// A group was created or has ended, or its members or its consumer changed.

@@ -121,6 +121,10 @@ fn every_command() -> Entry {
             epoch,
             update: SessionUpdate::Subscribe(vec![subscription("a/#", QoS::ExactlyOnce)]),
         },
+        Command::UpdateSession {
+            epoch,
+            update: SessionUpdate::WidenWindow,
+        },
         Command::Expire { at: WallTime(-1) },
         Command::RaiseLevel {
             level: FeatureLevel::NEWEST,
@@ -154,6 +158,7 @@ fn group_commands() -> Vec<Command> {
     };
     vec![
         join(epoch, "g", "t"),
+        Command::DeleteGroup(partition.spool),
         Command::LeaveGroup {
             epoch,
             asked: shared("g", "t"),

@@ -89,7 +89,7 @@ impl Story {
                 Effect::QueueChanged { session, .. } => (6, session.0.0),
                 Effect::PathChanged { session, .. } => (7, session.0.0),
                 // For the counters of this build alone.
-                Effect::MessagesDropped { .. } => continue,
+                Effect::MessagesDropped { .. } | Effect::MessagesDiscarded { .. } => continue,
                 _ => (8, 0),
             };
             self.add(&[kind]);

@@ -51,6 +51,8 @@ mod data_groups_test;
 #[cfg(test)]
 mod departures_test;
 #[cfg(test)]
+mod discards_test;
+#[cfg(test)]
 mod encode_test;
 #[cfg(test)]
 mod end_session_test;

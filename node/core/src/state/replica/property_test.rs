@@ -89,7 +89,8 @@ proptest! {
             replica.apply(Index(index), &entry);
             let runs = |incarnation| replica.nodes().any(|node| node.incarnation == Some(incarnation));
             for (spool, group) in replica.groups().iter() {
-                prop_assert!(!group.members.is_empty() && replica.spools().partition(spool.partition()).is_some());
+                prop_assert_eq!(group.members.is_empty(), replica.groups().is_kept(spool));
+                prop_assert!(group.login().is_some() && replica.spools().partition(spool.partition()).is_some());
                 prop_assert_eq!(group.connections().count(), group.connected as usize);
                 prop_assert!(group.consumer.is_none_or(runs));
                 for (key, member) in &group.members {

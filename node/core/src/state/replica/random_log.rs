@@ -249,7 +249,11 @@ impl PlanResult {
                     at: now,
                     expiry_secs,
                 });
-                let cause = event_time.map(|at| (at, CloseReason::IoError));
+                let why = match publishes_will {
+                    true => CloseReason::IoError,
+                    false => CloseReason::ClientDisconnect,
+                };
+                let cause = event_time.map(|at| (at, why));
                 Command::release(key, epoch, *publishes_will, 0, terms, cause)
             }
             PlannedUpdate::Store {
@@ -461,6 +465,7 @@ impl PlanResult {
                     cluster_bytes: spool_bytes * 2,
                 },
             },
+            GroupUpdate::Delete(spool) => Command::DeleteGroup(partition(spool).spool),
             GroupUpdate::Hold(holds) => hold(&self.log.replica, id("registry"), holds),
         }
     }

@@ -153,6 +153,7 @@ pub(super) enum GroupUpdate {
         who: usize,
         spool_bytes: u64,
     },
+    Delete(usize),
     /// Whether the registry holds publishers.
     Hold(bool),
 }
@@ -177,6 +178,7 @@ pub(super) enum Session {
     Consume(u64),
     Receive(u64),
     ReleasePacketId(u16),
+    WidenWindow,
 }
 
 /// Intervals that a few steps of the clock reach, and one above the limit of sessions.
@@ -231,6 +233,7 @@ fn session() -> impl Strategy<Value = Session> {
         2 => (0..30_u64).prop_map(Session::Consume),
         1 => (0..30_u64).prop_map(Session::Receive),
         1 => (1..4_u16).prop_map(Session::ReleasePacketId),
+        1 => Just(Session::WidenWindow),
     ]
 }
 
@@ -245,6 +248,7 @@ fn group_update() -> impl Strategy<Value = GroupUpdate> {
             .prop_map(|(spool, done)| GroupUpdate::Progress { spool, done }),
         1 => (any::<usize>(), spool_bytes()).prop_map(|(who, spool_bytes)| GroupUpdate::Limit { who, spool_bytes }),
         1 => any::<bool>().prop_map(GroupUpdate::Hold),
+        1 => any::<usize>().prop_map(GroupUpdate::Delete),
     ]
 }
 
@@ -391,6 +395,7 @@ impl Session {
             Self::Unsubscribe(topic) => {
                 replica::SessionUpdate::Unsubscribe(vec![TopicFilter::new(&filter(topic)).unwrap()])
             }
+            Self::WidenWindow => replica::SessionUpdate::WidenWindow,
             Self::Consume(below) => replica::SessionUpdate::Consume(*below),
             Self::Receive(position) => replica::SessionUpdate::Receive(vec![*position]),
             Self::ReleasePacketId(id) => {

@@ -114,9 +114,11 @@ impl Replica {
     }
 
     /// Whether the time of something begins with the next step of the cluster's clock: of sessions that have lost their
-    /// connection, or of what is older than the clock.
+    /// connection, of groups that have lost their last member, or of what is older than the clock.
     pub(crate) fn awaits_step(&self) -> bool {
-        self.clock.older.is_some() || self.persistent_sessions.has_sessions_without_end()
+        self.clock.older.is_some()
+            || self.persistent_sessions.has_sessions_without_end()
+            || self.groups.awaits_step()
     }
 
     /// When the next persistent session or kept group expires, delayed will is due or expired retained message is to be removed.

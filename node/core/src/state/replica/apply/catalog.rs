@@ -16,7 +16,10 @@ use crate::{
             RevokedAccess, Status,
         },
         config_file::ObjectKey,
-        replica::{Effect, FeatureLevel, Outcome, Refusal, Replica, apply::CommandContext},
+        replica::{
+            Effect, FeatureLevel, Outcome, Refusal, Replica,
+            apply::{CommandContext, group_lifetime::EndCause},
+        },
     },
     time::WallTime,
 };
@@ -268,7 +271,7 @@ impl Replica {
             .sessions_of(principal.space, of, EXPIRY_BATCH);
         if !sessions.is_empty() {
             for number in sessions {
-                self.end_session(step, number, self.clock.time);
+                self.end_session(step, number, self.clock.time, EndCause::Deletion);
             }
             return true;
         }

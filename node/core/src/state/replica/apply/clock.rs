@@ -9,7 +9,9 @@ use crate::{
     state::{
         persistent_sessions::SessionNumber,
         replica::{
-            ApplyBug, FeatureLevel, Outcome, Replica, apply::CommandContext, clock::LegacyEnd,
+            ApplyBug, FeatureLevel, Outcome, Replica,
+            apply::{CommandContext, group_lifetime::EndCause},
+            clock::LegacyEnd,
         },
     },
     time::{ClusterTime, WallTime},
@@ -74,6 +76,8 @@ impl Replica {
             .and_then(|older| self.restart_expiry(older));
         self.persistent_sessions
             .start_expiry(self.clock.time, BEGIN_BATCH);
+        let until = self.clock.time + self.keep_duration();
+        self.groups.start_expiry(until, BEGIN_BATCH);
         self.expire_streams(step);
         Outcome::Done(step.position)
     }
@@ -126,7 +130,7 @@ impl Replica {
             if budget.is_spent(self, step) {
                 break;
             }
-            self.end_session(step, number, self.clock.time);
+            self.end_session(step, number, self.clock.time, EndCause::Other);
         }
         self.persistent_sessions.remove_ended(SWEEP_BATCH);
         self.expire_kept_groups(step);

@@ -10,6 +10,7 @@ use crate::{
             DataGroup, DataGroupEdit, DataGroupId, PartitionStatus, Relay, Relayed,
             RemotePartition, ReplicaEdit, Replicas, StoreDrops, StoreReport,
         },
+        discards::Discard,
         replica::{Effect, FeatureLevel, Outcome, Replica, apply::CommandContext},
         spools::{Generation, PartitionId, SpoolId},
     },
@@ -285,10 +286,8 @@ impl Replica {
         };
         let (before, now) = (group.dropped, group.dropped.at_least(report.dropped));
         group.dropped = now;
-        step.count_dropped(
-            DropReason::SpoolFull,
-            now.spool_full.saturating_sub(before.spool_full),
-        );
+        let overflow = now.spool_full.saturating_sub(before.spool_full);
+        step.count_dropped(DropReason::SpoolFull, overflow);
         step.count_dropped(
             DropReason::SessionEnded,
             now.spool_deleted.saturating_sub(before.spool_deleted),
@@ -311,10 +310,31 @@ impl Replica {
             // The old replicas can be deleted now.
             step.effects.push(Effect::DataGroupChanged);
         }
+        if overflow > 0 {
+            self.report_store_overflow(step, report, overflow);
+        }
         for (id, status) in &report.partitions {
             self.set_partition_status(step, *id, *status);
         }
         true
+    }
+
+    /// Divides what a store has dropped at its limits among the partitions whose counts have risen. The rest is of deleted ones.
+    fn report_store_overflow(
+        &self,
+        step: &mut CommandContext<'_>,
+        report: &StoreReport,
+        mut messages: u64,
+    ) {
+        let reason = DropReason::SpoolFull;
+        for (id, status) in &report.partitions {
+            if let Some(known) = self.data_groups.partition(*id) {
+                let own = messages.min(status.dropped.saturating_sub(known.status.dropped));
+                step.report_discard(self.discard_of_spool(reason, id.spool), own);
+                messages -= own;
+            }
+        }
+        step.report_discard(Discard::unnamed(reason), messages);
     }
 
     fn set_partition_status(

@@ -418,7 +418,7 @@ impl Replica {
         counted + self.integrations.filtered(spool)
     }
 
-    fn is_partitioned(&self, spool: SpoolId) -> bool {
+    pub(super) fn is_partitioned(&self, spool: SpoolId) -> bool {
         self.partitions_of(spool)
             .any(|id| self.data_groups.partition(id).is_some())
     }

@@ -8,7 +8,7 @@ use crate::{
     protocol::reason::CloseReason,
     state::replica::{
         Effect, FeatureLevel, Outcome, Refusal, Replica, SessionEnd, SessionEndKind,
-        apply::CommandContext,
+        apply::{CommandContext, group_lifetime::EndCause},
     },
 };
 
@@ -36,18 +36,22 @@ impl Replica {
         if let Some(incarnation) = self.owners.get(key).map(|owner| owner.incarnation) {
             self.fence_appends(step, incarnation);
         }
-        if end.kind == SessionEndKind::Delete {
+        let cause = match end.kind {
+            SessionEndKind::Delete => EndCause::Deletion,
+            SessionEndKind::Disconnect => EndCause::Other,
+        };
+        if cause == EndCause::Deletion {
             for spool in self.groups.memberships(key) {
                 self.stop_keeping_if_last(step, spool);
             }
         }
         if let Some(number) = deleted {
-            self.end_session(step, number, now);
+            self.end_session(step, number, now, cause);
         }
         let Some(owner) = self.owners.remove(key) else {
             return Outcome::Done(step.position);
         };
-        let kept = self.disconnect_session(step, key, None, now);
+        let kept = self.disconnect_session(step, key, None, now, cause);
         if let Some(number) = kept {
             self.persistent_sessions
                 .start_expiry_of(number, now.round_up(DEADLINE_RESOLUTION));

@@ -1,7 +1,7 @@
 //! Sessions join and leave the groups of shared subscriptions.
 //!
-//! A member is a session, so it outlasts its connection exactly if the session does. A group and its spool end with
-//! the last member, unless an edit has locked its members out (`suspension`).
+//! A member is a session, so it outlasts its connection exactly if the session does. `group_lifetime` decides what
+//! becomes of a group when its last member leaves.
 
 use crate::{
     ids::{Actor, Epoch, Incarnation, Principal, SessionKey},
@@ -10,7 +10,8 @@ use crate::{
     state::{
         groups::{Group, LoginKind, Member, MemberAddress, MemberConnection},
         replica::{
-            Effect, FeatureLevel, GroupJoin, Outcome, Refusal, Replica, apply::CommandContext,
+            Effect, FeatureLevel, GroupJoin, Outcome, Refusal, Replica,
+            apply::{CommandContext, group_lifetime::EndCause},
         },
         spools::SpoolId,
     },
@@ -44,11 +45,13 @@ impl Replica {
         if let Some(before) = self.groups.membership(&key, &name.asked)
             && Some(before) != existing
         {
-            self.remove_group_member(step, before, &key);
+            self.remove_group_member(step, before, &key, EndCause::Other);
         }
         let spool = existing.unwrap_or(SpoolId(step.position));
         if existing.is_none() {
-            if self.is_at_group_limit(&key.principal, kind)
+            let is_at_limit = self.groups.len_of(&space) >= SPACE_GROUPS
+                || self.is_at_group_limit(&key.principal, kind);
+            if is_at_limit && !self.evict_kept_group(step, key.principal)
                 || !self.groups.create(kind, spool, space, name)
             {
                 return Outcome::Unchanged;
@@ -126,14 +129,19 @@ impl Replica {
             return Outcome::Unchanged;
         };
         self.stop_keeping_if_last(step, spool);
-        self.remove_group_member(step, spool, &key);
+        self.remove_group_member(step, spool, &key, EndCause::Client);
         Outcome::Done(step.position)
     }
 
     /// A session has ended.
-    pub(super) fn leave_all_groups(&mut self, step: &mut CommandContext<'_>, key: &SessionKey) {
+    pub(super) fn leave_all_groups(
+        &mut self,
+        step: &mut CommandContext<'_>,
+        key: &SessionKey,
+        cause: EndCause,
+    ) {
         for spool in self.groups.memberships(key) {
-            self.remove_group_member(step, spool, key);
+            self.remove_group_member(step, spool, key, cause);
         }
     }
 
@@ -142,9 +150,13 @@ impl Replica {
         &mut self,
         step: &mut CommandContext<'_>,
         key: &SessionKey,
+        cause: EndCause,
     ) {
         for spool in self.groups.memberships(key) {
             self.groups.disconnect_member(spool, key);
+            if cause == EndCause::Client && self.level >= FeatureLevel::RELEASE_0_7 {
+                self.groups.note_disconnect(spool, key);
+            }
             step.effects.push(Effect::GroupChanged(spool));
         }
     }
@@ -163,18 +175,6 @@ impl Replica {
             self.groups.set_consumer(spool, consumer);
             effects.push(Effect::GroupChanged(spool));
         }
-    }
-
-    pub(super) fn remove_group_member(
-        &mut self,
-        step: &mut CommandContext<'_>,
-        spool: SpoolId,
-        key: &SessionKey,
-    ) {
-        if self.groups.remove_member(spool, key) {
-            self.discard_backlog(step, spool);
-        }
-        step.effects.push(Effect::GroupChanged(spool));
     }
 
     /// Its group or integration has ended. Data groups count their own partitions.

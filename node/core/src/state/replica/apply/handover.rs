@@ -16,7 +16,8 @@ use crate::{
         persistent_sessions::SessionNumber,
         replica::{
             ApplyBug, Effect, FeatureLevel, Replica, SessionOwner, SessionUpdate,
-            apply::CommandContext, former_owners::FormerOwner,
+            apply::{CommandContext, group_lifetime::EndCause},
+            former_owners::FormerOwner,
         },
     },
     time::ClusterTime,
@@ -84,7 +85,7 @@ impl Replica {
             return;
         };
         let (limits, window) = (queue.limits, sessions.window(number));
-        self.end_session(step, number, now);
+        self.end_session(step, number, now, EndCause::Client);
         if let Some((key, owner)) = self.owners.entry(key).filter(|_| seconds > 0) {
             let sessions = &mut self.persistent_sessions;
             let number = sessions.begin(key, limits, owner.epoch.0);

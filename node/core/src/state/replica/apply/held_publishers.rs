@@ -62,7 +62,7 @@ impl Replica {
                     .persistent_sessions
                     .has_room(receiver.session, bytes, times);
                 if !has_room {
-                    self.persistent_sessions.count_refused();
+                    self.persistent_sessions.count_refused(receiver.session);
                 }
                 has_room
             });

@@ -16,11 +16,13 @@ mod dated_claims;
 mod default_hold;
 mod deferrals;
 mod deferred_limits;
+mod discards;
 mod end_session;
 #[cfg(any(test, feature = "plant"))]
 mod ended_batches;
 mod fences;
 mod forwarding;
+mod group_lifetime;
 mod group_recovery;
 mod groups;
 mod handover;
@@ -193,7 +195,9 @@ impl Replica {
             let outcome = self.apply_command(&mut step, command, &mut last_publish);
             self.follow_effects(first_effect, step.effects);
             let copies = self.persistent_sessions.counts().dropped - dropped;
-            step.count_dropped(DropReason::QueueFull, copies);
+            if copies > 0 {
+                self.report_overflows(&mut step, copies);
+            }
             step.count_dropped(
                 DropReason::Expired,
                 self.persistent_sessions.expired - expired,
@@ -312,6 +316,7 @@ impl Replica {
             Command::JoinGroup(join) => self.join_group(step, join, None),
             Command::JoinGroupWithMaxPacket(join, max) => self.join_group(step, join, Some(*max)),
             Command::LeaveGroup { epoch, asked } => self.leave_group(step, *epoch, asked),
+            Command::DeleteGroup(spool) => self.delete_group(step, *spool),
             // Of a restored generation, which is in this log.
             Command::Append { partition, block }
                 if self.data_groups.layout(partition.spool).current.0 != partition.generation =>

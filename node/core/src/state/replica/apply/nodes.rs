@@ -13,7 +13,7 @@ use crate::{
         integrations::{ConnectionChange, DisconnectReason},
         replica::{
             ApplyBug, Departure, Effect, FeatureLevel, Outcome, Refusal, Replica,
-            apply::CommandContext,
+            apply::{CommandContext, group_lifetime::EndCause},
             nodes::{Node, NodeIncarnation},
         },
     },
@@ -177,7 +177,7 @@ impl Replica {
             };
             // The leader steps the clock before it sweeps.
             let now = self.clock.time;
-            let kept = self.disconnect_session(step, &key, None, now);
+            let kept = self.disconnect_session(step, &key, None, now, EndCause::Other);
             if self.bug.has(ApplyBug::WillTwice) {
                 self.publish_or_delay_will(step, &key, &session, kept, now);
             }

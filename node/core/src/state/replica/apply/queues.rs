@@ -102,6 +102,10 @@ impl Replica {
                 self.run_retained_scans(step, number, false, RETAINED_MISSES);
                 self.add_queue_effect(number, step.effects);
             }
+            SessionUpdate::WidenWindow => {
+                self.persistent_sessions.widen_window(number);
+                self.add_queue_effect(number, step.effects);
+            }
             SessionUpdate::Forget(positions) => {
                 self.persistent_sessions.forget(number, positions);
                 self.continue_retained_copies(step, number, true);
@@ -169,7 +173,7 @@ impl Replica {
             }
         };
         exclude_local(&mut subscribers, topic.as_str());
-        self.exclude_unreadable(&mut subscribers, topic.as_str());
+        self.exclude_unreadable(&mut subscribers, topic.as_str(), topic.as_str());
         if !subscribers.is_empty() {
             found.push((topic.clone(), subscribers));
         }
@@ -187,7 +191,7 @@ impl Replica {
             let mut subscribers = self.persistent_sessions.find_alias(&space, &name, as_of);
             subscribers.retain(|subscriber| self.is_of(subscriber.session, device.reader()));
             exclude_local(&mut subscribers, &name);
-            self.exclude_unreadable(&mut subscribers, topic.as_str());
+            self.exclude_unreadable(&mut subscribers, topic.as_str(), &name);
             if let Ok(name) = TopicName::new(&name)
                 && !subscribers.is_empty()
             {

@@ -8,15 +8,16 @@ use std::sync::Arc;
 use crate::{
     ids::{Actor, Epoch, Principal, SessionKey},
     limits::{CLOCK_STEP, DEADLINE_RESOLUTION, is_user_share_used},
-    protocol::reason::CloseReason,
+    protocol::reason::{CloseReason, DropReason},
     state::{
         catalog::SessionGrant,
+        discards::Discard,
         integrations::{ClientPeer, ConnectionChange, DisconnectReason},
         persistent_sessions::SessionNumber,
         replica::{
             ApplyBug, Claim, Effect, FeatureLevel, Outcome, Refusal, ReleaseTerms, Replica,
             SessionExpiry, SessionOwner, SessionRequest, SessionTerms, SpaceLimits,
-            apply::{CommandContext, queues::add_filter_effects},
+            apply::{CommandContext, group_lifetime::EndCause, queues::add_filter_effects},
             former_owners::FormerOwner,
         },
     },
@@ -69,8 +70,8 @@ impl Replica {
         };
 
         match is_resumed {
-            true => self.disconnect_from_groups(step, &key),
-            false => self.leave_all_groups(step, &key),
+            true => self.disconnect_from_groups(step, &key, EndCause::Other),
+            false => self.leave_all_groups(step, &key, EndCause::Other),
         }
         self.record_connect(step, &key, now);
         let owner = SessionOwner {
@@ -158,7 +159,7 @@ impl Replica {
         let may_resume = terms.is_some_and(|terms| !terms.clean_start);
         let resumed = existing.filter(|number| may_resume && !self.ends_with_connection(*number));
         if let (Some(number), None) = (existing, resumed) {
-            self.end_session(step, number, now);
+            self.end_session(step, number, now, EndCause::Other);
         }
         let Some(terms) = terms else {
             return Ok((None, false));
@@ -254,7 +255,13 @@ impl Replica {
             self.persistent_sessions
                 .set_expiry_secs(number, Some(seconds));
         }
-        let kept = self.disconnect_session(step, key, Some(sent), now);
+        // Control gives the cause for every member of a group.
+        let end = match cause {
+            Some((_, CloseReason::ClientDisconnect)) if !publishes_will => EndCause::Client,
+            Some((_, CloseReason::AuthRevoked)) => EndCause::Lockout,
+            _ => EndCause::Other,
+        };
+        let kept = self.disconnect_session(step, key, Some(sent), now, end);
         if let (Some(number), Some(_)) = (kept, terms) {
             self.persistent_sessions
                 .start_expiry_of(number, now.round_up(DEADLINE_RESOLUTION));
@@ -284,17 +291,18 @@ impl Replica {
         key: &SessionKey,
         sent: Option<u64>,
         now: ClusterTime,
+        cause: EndCause,
     ) -> Option<SessionNumber> {
         let Some(number) = self.persistent_sessions.number(key) else {
-            self.leave_all_groups(step, key);
+            self.leave_all_groups(step, key, cause);
             return None;
         };
         if self.ends_with_connection(number) {
-            self.remove_session(step, number, now);
+            self.remove_session(step, number, now, cause);
             return None;
         }
         self.persistent_sessions.disconnect(number, sent);
-        self.disconnect_from_groups(step, key);
+        self.disconnect_from_groups(step, key, cause);
         Some(number)
     }
 
@@ -309,8 +317,9 @@ impl Replica {
         step: &mut CommandContext<'_>,
         number: SessionNumber,
         now: ClusterTime,
+        cause: EndCause,
     ) {
-        if let Some(key) = self.remove_session(step, number, now) {
+        if let Some(key) = self.remove_session(step, number, now, cause) {
             self.remove_unused_grant(&key);
         }
     }
@@ -321,16 +330,27 @@ impl Replica {
         step: &mut CommandContext<'_>,
         number: SessionNumber,
         now: ClusterTime,
+        cause: EndCause,
     ) -> Option<Arc<SessionKey>> {
         let key = self
             .persistent_sessions
             .get(number)
             .map(|session| Arc::clone(&session.key));
+        let lost = self.persistent_sessions.unexpired_messages(number);
         let mut routes = Vec::new();
         self.persistent_sessions.end(number, &mut routes);
         add_filter_effects(routes, step.effects);
         if let Some(key) = &key {
-            self.leave_all_groups(step, key);
+            let reason = DropReason::SessionEnded;
+            step.count_dropped(reason, lost);
+            if lost > 0
+                && cause != EndCause::Deletion
+                && !self.is_deleted(key)
+                && !self.bug.has(ApplyBug::SilentDrop)
+            {
+                step.report_discard(Discard::of_login(reason, key.principal), lost);
+            }
+            self.leave_all_groups(step, key, cause);
         }
         if let (Some(key), Some(delayed)) = (&key, self.delayed_wills.remove(number)) {
             self.publish_will(step, key, delayed.credential, &delayed.will, now);

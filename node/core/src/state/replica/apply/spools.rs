@@ -157,6 +157,7 @@ impl Replica {
                 };
                 if copied > *step.will_copy_bytes || self.refuses_will(spool) && holds_publishers()
                 {
+                    step.report_discard(self.discard_of_spool(DropReason::SpoolFull, spool), 1);
                     return step.count_dropped(DropReason::SpoolFull, 1);
                 }
                 *step.will_copy_bytes -= copied;
@@ -181,8 +182,12 @@ impl Replica {
         spool: SpoolId,
         dropped: u64,
     ) {
+        if dropped == 0 {
+            return;
+        }
         step.count_dropped(DropReason::SpoolFull, dropped);
-        if dropped > 0 && spool.is_of_integration() {
+        step.report_discard(self.discard_of_spool(DropReason::SpoolFull, spool), dropped);
+        if spool.is_of_integration() {
             self.integrations
                 .update_status(spool.backlog(), |status| status.dropped += dropped);
         }
@@ -242,11 +247,8 @@ impl SpoolOwners for Owners<'_> {
     }
 
     fn login(&self, spool: SpoolId) -> SpoolLogin {
-        let member = self
-            .groups
-            .get(spool)
-            .and_then(|group| group.members.get_min());
-        match member.map(|(key, _)| key.principal.actor) {
+        let login = self.groups.get(spool).and_then(|group| group.login());
+        match login.map(|login| login.actor) {
             Some(Actor::User(id)) => SpoolLogin::User(id),
             Some(Actor::Device(_)) => SpoolLogin::Devices,
             Some(Actor::Registry | Actor::Broker) | None => SpoolLogin::Space,

@@ -5,11 +5,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::Duration,
 };
 
 use crate::{
-    ids::{Actor, Principal, SessionKey, SpaceId},
+    ids::{Actor, Principal, SessionKey},
     state::{
         catalog::{Reservations, RevokedAccess, Status},
         groups::{Group, LoginKind},
@@ -17,9 +16,6 @@ use crate::{
         spools::SpoolId,
     },
 };
-
-/// How long a group is kept if the nodes have not agreed on the expiry of sessions yet: its default.
-const DEFAULT_KEEP_SECS: u32 = 7 * 24 * 60 * 60;
 
 impl Replica {
     /// Whether the rules, or a disabled login, keep a member from getting the messages of its group.
@@ -109,37 +105,6 @@ impl Replica {
         }
     }
 
-    pub(super) fn expire_kept_groups(&mut self, step: &mut CommandContext<'_>) {
-        for spool in self.groups.expired(self.clock.time) {
-            self.stop_keeping(step, spool);
-        }
-    }
-
-    pub(super) fn delete_kept_groups_of(&mut self, step: &mut CommandContext<'_>, space: &SpaceId) {
-        let own = self.groups.of_space(space).map(|(spool, _)| spool);
-        for spool in own.collect::<Vec<_>>() {
-            self.stop_keeping(step, spool);
-        }
-    }
-
-    pub(super) fn stop_keeping(&mut self, step: &mut CommandContext<'_>, spool: SpoolId) {
-        if self.groups.stop_keeping(spool) {
-            self.discard_backlog(step, spool);
-            step.effects.push(Effect::GroupChanged(spool));
-        }
-    }
-
-    /// The last member of a group leaves on purpose, which deletes it even if it is kept.
-    pub(super) fn stop_keeping_if_last(&mut self, step: &mut CommandContext<'_>, spool: SpoolId) {
-        if self
-            .groups
-            .get(spool)
-            .is_some_and(|group| group.members.len() == 1)
-        {
-            self.stop_keeping(step, spool);
-        }
-    }
-
     /// Whether the credential of a session's connection is no longer valid.
     pub(super) fn is_revoked(&self, key: &SessionKey) -> bool {
         let owner = self.owners.get(key);
@@ -177,18 +142,18 @@ impl Replica {
                 step.effects.push(Effect::GroupChanged(spool));
             }
         }
+        // From feature level 11 on, the departure of the last member decides whether a group is kept.
+        if self.level >= FeatureLevel::RELEASE_0_7 {
+            return;
+        }
         if group.members.keys().all(|key| self.is_deleted(key)) {
             self.stop_keeping(step, spool);
         } else if !group.members.keys().any(|key| self.is_active(group, key))
             && (group.kind == LoginKind::Backend || self.staying_members(group).next().is_none())
         {
             // The edit may end the sessions: a clean one with its connection, and any by a reconnect with Clean Start.
-            let limits = self.session_limits.current;
-            let seconds = limits.map_or(DEFAULT_KEEP_SECS, |limits| limits.expiry_secs);
-            self.groups.keep(
-                spool,
-                self.time_of(None) + Duration::from_secs(seconds.into()),
-            );
+            let until = self.time_of(None) + self.keep_duration();
+            self.groups.keep(spool, until);
             step.effects.push(Effect::DeadlineStored);
         }
     }

@@ -4,13 +4,17 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     ids::{Principal, SessionKey},
+    protocol::codec::QoS,
     state::{
         catalog::{
             AccessEdit, Conflict, Permissions, RevokedAccess, RuleAction,
             other_devices::{PRESENCE, is_of_other},
         },
-        persistent_sessions::Match,
-        replica::{Effect, FeatureLevel, Replica, apply::CommandContext},
+        persistent_sessions::{Match, PersistentSession, PersistentSubscription},
+        replica::{
+            Effect, FeatureLevel, Replica,
+            apply::{CommandContext, group_lifetime::EndCause},
+        },
     },
     time::WallTime,
 };
@@ -83,12 +87,13 @@ impl Replica {
             denied.extend(members.map(|key| (spool, Arc::clone(key))));
         }
         for (spool, key) in denied {
-            self.remove_group_member(step, spool, &key);
+            self.remove_group_member(step, spool, &key, EndCause::Deletion);
         }
     }
 
-    /// Removes the sessions that may not read a canonical topic, so that it fills no queue of theirs.
-    pub(super) fn exclude_unreadable(&self, receivers: &mut Vec<Match>, topic: &str) {
+    /// Removes the sessions that may not read a canonical topic, so that it fills no queue of theirs, unless their subscription is
+    /// suspended. `name` is the topic, or its name by an alias.
+    pub(super) fn exclude_unreadable(&self, receivers: &mut Vec<Match>, topic: &str, name: &str) {
         let mut last: Option<(Principal, Permissions)> = None;
         let checks_devices = self.level >= FeatureLevel::RELEASE_0_7 && topic.starts_with(PRESENCE);
         receivers.retain(|receiver| {
@@ -118,7 +123,31 @@ impl Replica {
             last.as_mut().is_some_and(|(_, permissions)| {
                 permissions.set_grant(self.grant_of(&session.key));
                 permissions.allows(RuleAction::Read, topic)
+                    || self.collects_while_suspended((receiver, session), name, permissions)
             })
         });
+    }
+
+    /// Whether a queue takes a message although the rules would now refuse its subscription. The connection sends the message only
+    /// if the rules allow that again. Such messages must leave room for those of other subscriptions.
+    fn collects_while_suspended(
+        &self,
+        (receiver, session): (&Match, &PersistentSession),
+        name: &str,
+        permissions: &Permissions,
+    ) -> bool {
+        let is_refused = |one: &PersistentSubscription| {
+            !permissions.reads_any(one.canonical.iter().chain(&one.aliased))
+        };
+        let queued = || (session.subscriptions.iter()).filter(|one| one.qos != QoS::AtMostOnce);
+        let has_room = || {
+            let queue = self.persistent_sessions.queue(receiver.session);
+            queue.is_some_and(|queue| queue.is_far_from_withholding_limit())
+        };
+        // Where denied subscriptions are granted, one may never have been allowed.
+        self.level >= FeatureLevel::RELEASE_0_7
+            && queued().any(|one| one.matches(receiver.form, name) && is_refused(one))
+            && !self.catalog.ignores_denied(&session.key.principal)
+            && (has_room() || queued().all(is_refused))
     }
 }
