@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use mainstay_core::{
-    ids::{Epoch, SpaceId},
+    ids::SpaceId,
     protocol::{
         codec::{Publish, QoS},
         reason::DropReason,
@@ -44,11 +44,9 @@ pub(crate) struct Ledger {
     anchor: Option<ClientNo>,
     /// Of a group, while it exists.
     spool: Option<SpoolId>,
-    /// The spool, if an edit has locked out the only subscriber, which has not joined since.
-    suspended: Option<SpoolId>,
     /// Owed, and neither delivered nor known to be dropped.
     waiting: BTreeSet<PubNo>,
-    /// Those that waited in a queue when its user lost a permission.
+    /// Those that waited in a queue when a rule denied its user some of the topics.
     unreadable: BTreeSet<PubNo>,
     settled: BTreeSet<PubNo>,
     /// Permitted drops of which only the number is known.
@@ -66,7 +64,6 @@ impl Ledger {
             since: None,
             anchor: None,
             spool: None,
-            suspended: None,
             waiting: BTreeSet::new(),
             unreadable: BTreeSet::new(),
             settled: BTreeSet::new(),
@@ -112,7 +109,7 @@ impl Simulation {
     fn owe(&mut self, message: PubNo, published: u64) {
         for no in 0..self.ledgers.len() {
             let (ledger, record) = (&self.ledgers[no], &self.pubs[message]);
-            // A queue does not take what its user may not read.
+            // A queue does not take a topic that a rule denies, unless its whole subscription is refused.
             let is_denied = |c| !ledger.is_group() && self.was_restricted(c, published);
             if ledger.space == record.space
                 && ledger.since.is_some_and(|since| since < published)
@@ -153,28 +150,11 @@ impl Simulation {
         self.ledgers[no].settle(message);
     }
 
-    /// The log has restricted the rules of a subscriber.
+    /// The log has denied a subscriber some topics of its subscription.
     pub(crate) fn note_restriction(&mut self, no: LedgerNo) {
         let ledger = &mut self.ledgers[no];
         if !ledger.is_group() {
             ledger.unreadable.append(&mut ledger.waiting);
-        }
-    }
-
-    /// The log has taken a subscriber's login, or its permission to read all that it subscribes to.
-    pub(crate) fn note_lockout(&mut self, no: LedgerNo) {
-        if self.subscribers(no).count() == 1 {
-            self.ledgers[no].suspended = self.present_spool(no);
-        }
-    }
-
-    pub(super) fn follow_join(&mut self, epoch: Epoch) {
-        // A former owner can join too.
-        let mut conns = self.conns.iter();
-        let conn = conns.rfind(|record| record.tenure.epoch == Some(epoch));
-        let user = conn.and_then(|record| self.clients[record.client].user);
-        if let Some(no) = user.and_then(|user| user.ledger) {
-            self.ledgers[no].suspended = None;
         }
     }
 
@@ -240,7 +220,7 @@ impl Simulation {
         }
     }
 
-    /// A group may end only with the session of its last member, and not because of an edit. `counted`: the drops for that reason.
+    /// A group may end only with the session of its last member; [`super::losses`] checks the cause. `counted`: the drops for that reason.
     fn follow_group(&mut self, no: LedgerNo, counted: u64) {
         let spool = self.present_spool(no);
         let before = std::mem::replace(&mut self.ledgers[no].spool, spool);
@@ -253,13 +233,10 @@ impl Simulation {
         let ledger = &mut self.ledgers[no];
         let lost = std::mem::take(&mut ledger.waiting);
         let unnamed = std::mem::take(&mut ledger.unnamed_drops);
-        if ledger.anchor.is_some()
-            || ledger.suspended == before
-            || lost.len() as u64 > counted + unnamed
-        {
+        if ledger.anchor.is_some() || lost.len() as u64 > counted + unnamed {
             let text = format!(
-                "{} ends with {lost:?} and counts {counted}; persistent member {:?}, suspended {:?}",
-                ledger.text, ledger.anchor, ledger.suspended
+                "{} ends with {lost:?} and counts {counted}; persistent member {:?}",
+                ledger.text, ledger.anchor
             );
             return self.violate(Promise::Accounting, &text);
         }
@@ -323,7 +300,7 @@ impl Simulation {
         let shards = self.nodes[n].shards.iter_mut();
         let counters = shards.map(|shard| shard.core.counters());
         self.denied_drops += counters
-            .map(|counters| counters.dropped_for(DropReason::NotAuthorized))
+            .map(|counters| counters.discards.total(DropReason::NotAuthorized))
             .sum::<u64>();
     }
 
@@ -347,7 +324,7 @@ impl Simulation {
                 .flat_map(|one| &one.unreadable)
                 .collect();
             let counted = self.denied_drops;
-            let text = format!("queues lost {unreadable:?} to an edit, and count {counted}");
+            let text = format!("queues lost {unreadable:?} to an edit, and report {counted}");
             self.violate(Promise::Accounting, &text);
         }
     }

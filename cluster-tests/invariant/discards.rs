@@ -20,7 +20,11 @@ use mainstay_core::{
     },
 };
 
-use crate::{conn::pub_of, invariant::Promise, simulation::Simulation};
+use crate::{
+    conn::pub_of,
+    invariant::{Promise, losses::reported},
+    simulation::Simulation,
+};
 
 /// What a block or a record takes at most beside its data or padding.
 pub(super) const OVERHEAD: u64 = 512;
@@ -93,12 +97,17 @@ impl Simulation {
         for effects in effects.split_inclusive(|effect| matches!(effect, Effect::Answer { .. })) {
             let of_spools = counted(effects, DropReason::SpoolFull);
             let of_queues = counted(effects, DropReason::QueueFull);
-            if let Some(Effect::Answer { sequence, .. }) = effects.last()
-                && (of_spools > 0 || of_queues > 0 && self.p.tenants.is_some())
-// A report repeats the drops of a store.
-&& !matches!(commands[(sequence - first) as usize], Command::DataGroups(_))
-            {
-                let at = (sequence - first) as usize;
+            let Some(Effect::Answer { sequence, .. }) = effects.last() else {
+                continue;
+            };
+            let at = (sequence - first) as usize;
+            if matches!(commands[at], Command::DataGroups(_)) {
+                // A report repeats the drops of a store, which were judged there.
+                if reported(effects, |one| one.reason == DropReason::SpoolFull) != of_spools {
+                    let text = format!("{of_spools} drops of a data group are not reported");
+                    self.violate(Promise::Accounting, &text);
+                }
+            } else if of_spools > 0 || of_queues > 0 && self.p.tenants.is_some() {
                 let states = [at, at + 1].map(|count| self.state_within(index, entry, count));
                 self.check_spool_drops(&commands[at], &states, of_spools);
                 self.check_queue_drops(&commands[at], effects, &states, of_queues);
@@ -240,12 +249,8 @@ impl Simulation {
             streams.map(|one| (one.spool, one.space, false, Some(one.settings.max_bytes)));
         let taken = taken_by(command, before);
         let is_of_user = |spool| {
-            let mut members = before
-                .groups()
-                .get(spool)
-                .into_iter()
-                .flat_map(|one| one.members.keys());
-            members.any(|key| key.principal.is_user())
+            let login = before.groups().get(spool).and_then(|one| one.login());
+            login.is_some_and(|login| login.is_user())
         };
         let local = groups.chain(integrations).chain(streams).flat_map(
             |(spool, space, holds, own_limit)| {

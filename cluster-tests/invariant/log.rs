@@ -65,6 +65,10 @@ impl Simulation {
                 Effect::MessagesDropped { copies, .. } => {
                     self.counts.add_many("copies dropped by the log", *copies);
                 }
+                Effect::MessagesDiscarded { copies, .. } => {
+                    self.counts
+                        .add_many("discards reported by the log", *copies);
+                }
                 Effect::Catalog {
                     revoked: Some(what),
                 } => {

@@ -12,6 +12,7 @@ mod discards;
 pub(crate) mod integrations;
 pub(crate) mod last_packets;
 mod log;
+mod losses;
 mod members;
 mod memory_is_bounded;
 mod message_expiry;

@@ -116,9 +116,6 @@ impl Simulation {
                         Edit::Integration(edit) => self.follow_integration_edit(edit),
                         _ => {}
                     },
-                    Command::JoinGroup(join) | Command::JoinGroupWithMaxPacket(join, _) => {
-                        self.follow_join(join.epoch)
-                    }
                     Command::Forwarded(report) => {
                         self.follow_report(*incarnation, report.spool.partition(), report, 0)
                     }

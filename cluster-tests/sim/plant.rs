@@ -113,10 +113,16 @@ pub(crate) enum Plant {
     RepublishedAgain,
     /// Nodes do not slow down for one that applies the log more slowly.
     PeerLagIgnored,
+    /// The messages in the queue of a session that ends are not reported.
+    SilentDrop,
+    /// A group and its backlog end when the connection of its last clean member breaks.
+    GroupEndsWithConnection,
 }
 
 impl Plant {
-    pub(crate) const ALL: [(&'static str, Self); 54] = [
+    pub(crate) const ALL: [(&'static str, Self); 56] = [
+        ("silent-drop", Self::SilentDrop),
+        ("group-ends-with-connection", Self::GroupEndsWithConnection),
         ("peer-lag-ignored", Self::PeerLagIgnored),
         (
             "delivered-after-first-result",
@@ -265,6 +271,8 @@ impl Plant {
             Self::TakeoverAtOnce => Some(Core::TakeoverAtOnce),
             Self::WrongPartition => Some(Core::WrongPartition),
             Self::FenceOmitted => Some(Core::FenceOmitted),
+            Self::SilentDrop => Some(Core::SilentDrop),
+            Self::GroupEndsWithConnection => Some(Core::GroupEndsWithConnection),
             _ => None,
         }
     }

@@ -132,6 +132,7 @@ impl Simulation {
         if let Some(entry) = &entry {
             self.follow_streams(index, entry, &applied.effects);
             self.check_discards(index, entry, &applied.effects);
+            self.check_losses(index, entry, &applied.effects);
         }
         self.raft.log.push(CommittedEntry {
             entry,

@@ -6,7 +6,6 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use mainstay_core::{
     ids::{Index, ResourceId, SpaceId},
-    protocol::topic::TopicFilter,
     state::catalog::{
         AccessEdit, Catalog, Edit, FULL_QUEUE_LABEL, GROUP_ORDER_LABEL, HOLD_PUBLISHERS,
         IdentitySettings, IdentityUpdate, Password, Rule, RuleAction, RuleFilter, Settings,
@@ -40,22 +39,17 @@ pub(super) struct Account {
     name: &'static str,
     /// The filter that it may read. Without one it may publish.
     reads: Option<String>,
+    /// Whether its role reserves the group of its name.
+    pub(super) reserves: bool,
     rules: RuleHistory,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RuleHistory {
-    /// Every node has enforced the intended rules since this order.
+    /// No node has enforced rules that restrict the account since this order.
     IntendedSince(u64),
-    /// The last edit. A node may enforce other rules.
+    /// The last edit. A node may enforce such rules.
     EditedAt(Index),
-}
-
-struct EditEffect {
-    /// The account has other rules than it is meant to have.
-    restricts: bool,
-    /// It cannot log in, or cannot read all that it subscribes to.
-    locks_out: bool,
 }
 
 impl Tenant {
@@ -100,6 +94,7 @@ impl Account {
             id,
             name,
             reads,
+            reserves: false,
             rules: RuleHistory::IntendedSince(0),
         }
     }
@@ -109,10 +104,15 @@ impl Account {
     }
 
     pub(super) fn role(&self) -> UserRole {
+        let access = self.rule(true, self.reads.as_deref().unwrap_or("#"));
+        let join = self.reserves.then(|| Rule {
+            action: RuleAction::Join,
+            ..self.rule(true, self.name)
+        });
         UserRole {
             name: self.name.into(),
             description: "".into(),
-            rules: vec![self.rule(true, self.reads.as_deref().unwrap_or("#"))],
+            rules: join.into_iter().chain([access]).collect(),
         }
     }
 
@@ -155,48 +155,21 @@ impl Account {
         Some(Edit::Access(Box::new(edit)))
     }
 
-    /// `None` if the edit is of another account.
-    fn effect_of(&self, edit: &AccessEdit) -> Option<EditEffect> {
-        let own = self
-            .reads
-            .as_deref()
-            .and_then(|text| TopicFilter::new(text).ok());
-        // The operator denies single topics.
-        let denies_own = |rule: &Rule| {
-            !rule.is_allowed
-                && own
-                    .as_ref()
-                    .is_some_and(|own| own.matches(rule.filter.as_str()))
-        };
-        match edit {
+    /// Whether an edit may cost the account messages; `None` if it is of another account. A subscriber loses none by a mistake that
+    /// refuses its whole subscription, but only by a rule that denies single topics.
+    fn is_restricted_by(&self, edit: &AccessEdit) -> Option<bool> {
+        let (rules, is_intended) = match edit {
             AccessEdit::SetRole { space, role }
                 if (*space, &*role.name) == (self.space, self.name) =>
             {
-                let intended = self.role();
-                Some(EditEffect {
-                    restricts: *role != intended,
-                    locks_out: role.rules.last() != intended.rules.last()
-                        || role.rules.iter().any(denies_own),
-                })
+                (&role.rules, *role == self.role())
             }
             AccessEdit::UpdateIdentity { update, .. } if update.id == self.id => {
-                let IdentitySettings {
-                    is_disabled,
-                    rules,
-                    roles,
-                    ..
-                } = &update.settings;
-                let has_password = update.passwords.as_ref().is_some_and(|all| !all.is_empty());
-                Some(EditEffect {
-                    restricts: !rules.is_empty() || roles.is_empty(),
-                    locks_out: *is_disabled
-                        || !has_password
-                        || roles.is_empty()
-                        || rules.iter().any(denies_own),
-                })
+                (&update.settings.rules, !update.settings.roles.is_empty())
             }
-            _ => None,
-        }
+            _ => return None,
+        };
+        Some(rules.iter().any(|rule| !rule.is_allowed) || self.reads.is_none() && !is_intended)
     }
 }
 
@@ -285,10 +258,10 @@ impl Simulation {
     pub(crate) fn follow_access_edit(&mut self, index: Index, edit: &AccessEdit) {
         for no in 0..self.tenants.accounts.len() {
             let account = &mut self.tenants.accounts[no];
-            let Some(effect) = account.effect_of(edit) else {
+            let Some(restricts) = account.is_restricted_by(edit) else {
                 continue;
             };
-            if effect.restricts || matches!(account.rules, RuleHistory::EditedAt(_)) {
+            if restricts || matches!(account.rules, RuleHistory::EditedAt(_)) {
                 account.rules = RuleHistory::EditedAt(index);
             }
             let mut users = self.clients.iter().filter_map(|client| client.user);
@@ -298,11 +271,8 @@ impl Simulation {
             else {
                 continue;
             };
-            if effect.restricts {
+            if restricts {
                 self.note_restriction(ledger);
-            }
-            if effect.locks_out {
-                self.note_lockout(ledger);
             }
         }
     }
@@ -331,7 +301,7 @@ impl Simulation {
         }
     }
 
-    /// Whether some node may have enforced other rules than the intended ones for a client, at this order or later.
+    /// Whether some node may have enforced rules that restrict a client, at this order or later.
     pub(crate) fn was_restricted(&self, c: ClientNo, since: u64) -> bool {
         self.clients[c]
             .user

@@ -40,6 +40,8 @@ pub(crate) const TOPICS: [&str; 5] = [
     "site/news",
 ];
 const PUBLISHERS: usize = 4;
+/// The first tenant reserves this group, whose only member has a clean session.
+const RESERVED: &str = "spare";
 
 /// The subscribers of each tenant: name, subscription and habit. Each has a user and a role of its own.
 const SUBSCRIBERS: [(&str, &str, Habit); 5] = [
@@ -125,7 +127,8 @@ impl Simulation {
 
     fn add_account(&mut self, space: SpaceId, name: &'static str, reads: Option<String>) {
         let id = ResourceId::from_random([10 + self.tenants.accounts.len() as u8; 17]);
-        let account = Account::new(space, id, name, reads);
+        let mut account = Account::new(space, id, name, reads);
+        account.reserves = name == RESERVED && self.tenants.all.len() == 1;
         self.tenants.accounts.push(account);
     }
 
