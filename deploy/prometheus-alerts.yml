@@ -264,6 +264,14 @@ groups:
       summary: Full session queues drop messages
       description: Queues of persistent sessions drop {{ printf "%.2f" $value }} messages per second.
       runbook_url: node/docs/operate/runbook.md#mainstayqueuesoverflow
+  - alert: MainstayMessagesDiscarded
+    expr: sum by (job, namespace, service, reason) (increase(mainstay_messages_discarded_total{job=~"mainstay.*", reason!="spool_full"}[15m])) > 0
+    labels:
+      severity: warning
+    annotations:
+      summary: Stored messages were dropped before their delivery
+      description: About {{ printf "%.0f" $value }} messages were lost in 15 minutes, with the reason {{ $labels.reason }}.
+      runbook_url: node/docs/operate/runbook.md#mainstaymessagesdiscarded
   - alert: MainstayGroupLags
     expr: max by (job, namespace, service) (mainstay_group_backlog_age_seconds{job=~"mainstay.*"}) > 900
     for: 5m

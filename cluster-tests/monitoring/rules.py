@@ -232,6 +232,13 @@ CLIENTS = [
         'Queues of persistent sessions drop {{ printf "%.2f" $value }} messages per second.',
     ),
     Alert(
+        "MainstayMessagesDiscarded", "warning", None,
+        # MainstaySpoolsOverflow has the remaining reason.
+        f'sum by ({CLUSTER}, reason) (increase(mainstay_messages_discarded_total{{reason!="spool_full"}}[15m])) > 0',
+        "Stored messages were dropped before their delivery",
+        'About {{ printf "%.0f" $value }} messages were lost in 15 minutes, with the reason {{ $labels.reason }}.',
+    ),
+    Alert(
         "MainstayGroupLags", "warning", "5m",
         f"max by ({CLUSTER}) (mainstay_group_backlog_age_seconds) > 900",
         "A shared subscription is over 15 minutes behind",

@@ -62,6 +62,7 @@ RELOADS = 'tls_certificate_reloads_total{{listener="tls",result="{}"}}'.format
 CONNECTIONS = 'connections{{listener="{}",protocol="5"}}'.format
 LOGINS = 'authentications_total{{method="password",result="{}"}}'.format
 DROPPED = 'messages_dropped_total{{reason="{}"}}'.format
+DISCARDED = 'messages_discarded_total{{reason="{}"}}'.format
 REFUSALS = 'peer_refusals_total{{reason="{}"}}'.format
 EVICTED = 'stream_evicted_total{name="history",resource="plant"}'
 RETENTION = 'stream_reader_retention_percent{name="history",resource="plant",login="alice",reader="billing"}'
@@ -83,7 +84,7 @@ HEALTHY = {
     CONNECTIONS("tls"): 10, CONNECTIONS("plain"): 10, "connection_files": 20, "connection_files_limit": 1000,
     'connections_limit{listener="tls"}': 100, 'connections_limit{listener="plain"}': 100,
     LOGINS("ok"): per_minute(60), LOGINS("denied"): 7, DROPPED("queue_full"): 7, DROPPED("spool_full"): 7,
-    "group_backlog_age_seconds": 1, "spool_chunks_missing": 0,
+    DISCARDED("session_ended"): 7, "group_backlog_age_seconds": 1, "spool_chunks_missing": 0,
     'data_group_unavailable{group="1"}': 0, "spools_repartitioning": 0, OVERLOADED: 0,
     **{bucket(bound): per_minute(1000) for bucket in [FSYNC, ACK] for bound in ["0.25", "2.5", "+Inf"]},
     **{series: {"n0": value} for series, value in {AGE: 1, PAUSED: 0, FAILING: 0, BYTES: 100, DROPS: 7, DEAD_LETTERS: 0}.items()},
@@ -227,6 +228,10 @@ CASES = {
     "QueuesOverflow": [
         Case("drops", {DROPPED("queue_full"): {"n1": per_minute(5)}}, [{}]),
         Case("nobody subscribes", {DROPPED("no_subscriber"): per_minute(5)}, []),
+    ],
+    "MessagesDiscarded": [
+        Case("a session expires", {DISCARDED("session_ended"): {"n1": change(7, 18, 57)}}, [{"reason": "session_ended"}]),
+        Case("a restart resets the counter", {DISCARDED("session_ended"): change(7, 18, 0)}, []),
     ],
     "GroupLags": [
         Case("no worker", {"group_backlog_age_seconds": "600+60x20"}, [{}]),

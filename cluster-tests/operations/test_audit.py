@@ -179,6 +179,7 @@ def change_clients(session, broker):
     session.call("DisconnectClient", "POST", f"{V1}/clients/{broker.id}:disconnect", {"clientId": "publisher"})
     broker.client(broker.own, "persistent", clean=False)
     session.call("DeleteSession", "POST", f"{V1}/clients/{broker.id}:deleteSession", {"clientId": "persistent"})
+    session.call("DeleteGroup", "POST", f"{V1}/spaces/{broker.id}/groups:delete", {"group": "$share/none/t"}, status=404)
 
 
 def change_tokens(session):

@@ -215,6 +215,7 @@ def prepare_messages(admin, space, folder, service):
         "DisconnectClient": {"principal_id": space.id, "client_id": "online"},
         "Publish": {**own, "topic": "t", "payload": encoded(b"x"), "qos": 1, "retain": True},
         "ListRetained": {**own, "with_payloads": True},
+        "DeleteGroup": {**own, "group": "$share/none/t"},
         **dict.fromkeys(EMQX, own),
     }
 
@@ -322,8 +323,8 @@ def test_no_method_acts_for_a_revoked_token_on_a_node_that_missed_the_revocation
             if status != "OK":
                 failed[name] = status
                 print(name, response)
-        # Every operation is complete before it can be canceled, and no data group has lost its quorum.
-        assert failed == {"CancelOperation": "FAILED_PRECONDITION", "RecoverDataGroup": "NOT_FOUND"}
+        # Every operation is complete before it can be canceled, no data group has lost its quorum, and there is no group.
+        assert failed == {"CancelOperation": "FAILED_PRECONDITION", "RecoverDataGroup": "NOT_FOUND", "DeleteGroup": "NOT_FOUND"}
         cluster.end_node(1, signal.SIGTERM)
         until("n1 is removed", lambda: stale.call("RemoveMember", removal, cluster.token)[0] == "OK", 60, 0.2)
         stale.good("LeaveCluster", **departure)

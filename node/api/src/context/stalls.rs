@@ -89,8 +89,14 @@ pub(crate) fn remedy(
     cause: StallCause,
 ) -> Remedy {
     let integration = state.integrations().of_spool(spool);
+    let is_memberless = (state.groups().get(spool)).is_some_and(|group| group.members.is_empty());
     let (cause_text, advice, verb) = match cause {
         StallCause::DataGroupUnavailable => return of_data_group(state, spool),
+        StallCause::NoMember if is_memberless => (
+            "it has no member",
+            "start a worker, or discard the backlog with `mainstay group delete`",
+            "",
+        ),
         StallCause::NoMember => (
             "no member is connected",
             "start a worker, or delete the members' sessions to discard the backlog",

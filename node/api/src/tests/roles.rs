@@ -262,6 +262,7 @@ impl Customer {
             "topic" => "$me/device/events",
             "mqtt_topic_filter" => "$devices/+/events",
             "database" | "stream" => "s",
+            "group" => "$share/g/t",
             _ => "",
         };
         value.to_owned()

@@ -224,7 +224,7 @@ Examples:
         #[command(subcommand)]
         command: Box<iot::StreamCommand>,
     },
-    /// Inspect the groups of shared subscriptions.
+    /// List and delete the groups of shared subscriptions.
     #[command(args_override_self = true)]
     Group {
         #[command(flatten)]

@@ -72,6 +72,7 @@ impl NodeSource for OwnProcess {
             refused_logins: self.shards.refusals().logins(),
             history: self.shards.history(),
             recent_drops: self.shards.recent_drops(),
+            recent_discards: self.shards.recent_discards(),
             listeners: self.listeners.clone(),
             certificates: certificates.collect(),
             overload_causes: Vec::from_iter(

@@ -1,11 +1,11 @@
-//! ListGroups, from the replicated state, in the order of `$share/GROUP/FILTER`.
+//! DeleteGroup, and ListGroups, which reads the replicated state in the order of `$share/GROUP/FILTER`.
 //!
 //! Subscribers with different permissions form different groups of the same name, so the spool breaks ties.
 
 use mainstay_core::{
     state::{
         groups::{Group, LoginKind},
-        replica::Replica,
+        replica::{Command, FeatureLevel, Outcome, Replica},
         spools::SpoolId,
         stalls::Stalls,
     },
@@ -23,7 +23,7 @@ use crate::{
         sorted_list::Direction,
         split_group::{self, SplitGroup},
         stalls,
-        to_proto::signed,
+        to_proto::{quoted, signed},
     },
     identity::rights::Action,
     runtime::tasks::blocking,
@@ -49,6 +49,56 @@ pub(super) async fn list(
     let stalls = context.cluster().stalls();
     let page = blocking(move || page(&state, &stalls, &scope, &request, now)).await;
     page.map_err(|error| Status::internal(error.to_string()))?
+}
+
+pub(super) async fn delete(
+    context: &ApiContext,
+    caller: &AuthenticatedRequest,
+    request: &v1::DeleteGroupRequest,
+) -> Result<v1::DeleteGroupResponse, Status> {
+    caller.set_name(&request.group);
+    caller.check_precondition()?;
+    let cluster = context.cluster();
+    let state = cluster.read_with_backlogs().await?;
+    let (space, _) = caller.space(&state, Action::Change, &request.space_id)?;
+    if state.level() < FeatureLevel::RELEASE_0_7 {
+        return Err(Status::failed_precondition(
+            "deleting a group needs a finalized upgrade: upgrade all nodes, then run `mainstay cluster finalize`",
+        ));
+    }
+    let named: Vec<(SpoolId, bool)> = state
+        .groups()
+        .of_space(&space)
+        .filter(|(_, group)| group.name.asked.as_str() == request.group)
+        .map(|(spool, group)| (spool, group.members.is_empty()))
+        .collect();
+    if named.is_empty() {
+        return Err(Status::not_found(format!(
+            "group: there is no group {}; expected $share/GROUP/FILTER",
+            quoted(&request.group)
+        )));
+    }
+    let mut deleted: Option<u64> = None;
+    for (spool, is_memberless) in named {
+        if !is_memberless {
+            continue;
+        }
+        match cluster.propose_command(Command::DeleteGroup(spool)).await? {
+            Outcome::Done(_) => *deleted.get_or_insert(0) += state.backlog(spool).messages,
+            // A client has joined it meanwhile.
+            Outcome::Unchanged => {}
+            Outcome::Refused(refusal) => return Err(Status::unavailable(refusal.to_string())),
+        }
+    }
+    let deleted = deleted.ok_or_else(|| {
+        Status::failed_precondition(format!(
+            "the group {} has members; it ends when `mainstay client delete-session` has deleted the last of them",
+            quoted(&request.group)
+        ))
+    })?;
+    Ok(v1::DeleteGroupResponse {
+        deleted_messages: signed(deleted),
+    })
 }
 
 fn page(
@@ -115,6 +165,7 @@ fn message(
     let split = SplitGroup::of(state.groups(), group).map_or_else(String::new, |split| {
         format!("{}; {}", split.description(), split_group::ADVICE)
     });
+    let kept_until = state.groups().kept_until(spool);
     v1::Group {
         space_id: group.space.id().to_string(),
         space_name,
@@ -132,5 +183,9 @@ fn message(
         stall: stalls::text(state, stalls, spool),
         login_kind: login_kind.to_owned(),
         split,
+        reserved: group.is_reserved(state.catalog()),
+        expires_in: kept_until
+            .filter(|_| group.members.is_empty())
+            .and_then(|until| until.since(now).try_into().ok()),
     }
 }

@@ -103,6 +103,14 @@ impl ClientService for ClientHandler {
         page.map(Response::new)
     }
 
+    async fn delete_group(
+        &self,
+        request: Request<v1::DeleteGroupRequest>,
+    ) -> Reply<v1::DeleteGroupResponse> {
+        let caller = self.context.authenticate(&request).await?;
+        caller.answer(groups::delete(&self.context, &caller, request.get_ref()).await)
+    }
+
     async fn list_presence(
         &self,
         request: Request<v1::ListPresenceRequest>,

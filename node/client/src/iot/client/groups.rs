@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use clap::Subcommand;
-use mainstay_proto::mainstay::v1::Group;
+use mainstay_proto::mainstay::v1::{DeleteGroupResponse, Group};
 
-use super::CLIENTS;
+use super::{CLIENTS, tree::print_result};
 use crate::{
     iot::{Error, cells, fields, limit::Limit, session::Session, space::SpaceFlags},
     output::note,
@@ -34,39 +34,65 @@ pub enum GroupCommand {
         #[command(flatten)]
         limit: Limit,
     },
+    /// Delete a group that has no member, with its backlog.
+    #[command(after_help = "Example:\n  mainstay group delete '$share/workers/jobs/#'")]
+    Delete {
+        /// The group, as $share/GROUP/FILTER.
+        group: String,
+        #[command(flatten)]
+        space: SpaceFlags,
+    },
 }
 
 impl GroupCommand {
     pub(in crate::iot) async fn run(&self, session: &Session<'_>) -> Result<(), Error> {
-        let Self::List { space, limit } = self;
-        let request = vec![("space_id", fields::text(space.resolve(session).await?.id))];
-        let groups = session
-            .list(CLIENTS, "ListGroups", request, "groups", *limit)
-            .await?;
-        let typed = groups.iter().map(fields::typed::<Group>);
-        let typed = typed.collect::<Result<Vec<_>, _>>()?;
-        session.print_rows(groups, *limit, HEADERS, |group| {
-            Ok(row(fields::typed(group)?))
-        })?;
-        // The parts of a split group have the same warning.
-        let mut splits = BTreeSet::new();
-        for group in &typed {
-            let Group {
-                name,
-                filter,
-                stall,
-                split,
-                ..
-            } = group;
-            if !stall.is_empty() {
-                note(&format!("warning: $share/{name}/{filter} is {stall}"));
-            }
-            if !split.is_empty() && splits.insert((name, filter, split)) {
-                note(&format!("warning: $share/{name}/{filter} is {split}"));
-            }
+        match self {
+            Self::List { space, limit } => list(session, space, *limit).await,
+            Self::Delete { group, space } => delete(session, space, group).await,
         }
-        Ok(())
     }
+}
+
+async fn list(session: &Session<'_>, space: &SpaceFlags, limit: Limit) -> Result<(), Error> {
+    let request = vec![("space_id", fields::text(space.resolve(session).await?.id))];
+    let groups = session
+        .list(CLIENTS, "ListGroups", request, "groups", limit)
+        .await?;
+    let typed = groups.iter().map(fields::typed::<Group>);
+    let typed = typed.collect::<Result<Vec<_>, _>>()?;
+    session.print_rows(groups, limit, HEADERS, |group| {
+        Ok(row(fields::typed(group)?))
+    })?;
+    // The parts of a split group have the same warning.
+    let mut splits = BTreeSet::new();
+    for group in &typed {
+        let Group {
+            name,
+            filter,
+            stall,
+            split,
+            ..
+        } = group;
+        if !stall.is_empty() {
+            note(&format!("warning: $share/{name}/{filter} is {stall}"));
+        }
+        if !split.is_empty() && splits.insert((name, filter, split)) {
+            note(&format!("warning: $share/{name}/{filter} is {split}"));
+        }
+    }
+    Ok(())
+}
+
+async fn delete(session: &Session<'_>, space: &SpaceFlags, group: &str) -> Result<(), Error> {
+    let request = vec![
+        ("space_id", fields::text(space.resolve(session).await?.id)),
+        ("group", fields::text(group)),
+    ];
+    let response = session.api().call(CLIENTS, "DeleteGroup", request).await?;
+    let deleted: DeleteGroupResponse = fields::typed(&response)?;
+    let messages = cells::counted(deleted.deleted_messages, "message");
+    let line = format!("deleted the group {group:?} with {messages}");
+    print_result(session, &response, &line)
 }
 
 fn row(group: Group) -> Vec<String> {
@@ -80,6 +106,12 @@ fn row(group: Group) -> Vec<String> {
     let count = usize::try_from(group.member_count).unwrap_or_default();
     if count > members.len() {
         members.push(format!("{} more", count - members.len()));
+    }
+    if group.expires_in.is_some() {
+        members.push(format!(
+            "none; expires in {}",
+            cells::length(group.expires_in)
+        ));
     }
     vec![
         group.name,

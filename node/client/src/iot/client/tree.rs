@@ -188,7 +188,11 @@ fn request(key: &ClientKey) -> Dynamic<'static> {
     ]
 }
 
-fn print_result(session: &Session<'_>, response: &DynamicMessage, line: &str) -> Result<(), Error> {
+pub(super) fn print_result(
+    session: &Session<'_>,
+    response: &DynamicMessage,
+    line: &str,
+) -> Result<(), Error> {
     if !session.printer().is_text() {
         return session.print(response);
     }

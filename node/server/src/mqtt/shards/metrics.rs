@@ -9,6 +9,7 @@ use mainstay_core::{
         reason::{CloseReason, DropReason},
     },
     shard::{Counters, Scope},
+    state::discards::{Discard, Discards},
     time::Moment,
 };
 use metrics::{
@@ -32,6 +33,7 @@ const CONNECT_DURATION: &str = "mainstay_connect_duration_seconds";
 const RECEIVED_BYTES: &str = "mainstay_received_bytes_total";
 const SENT_BYTES: &str = "mainstay_sent_bytes_total";
 const DROPPED: &str = "mainstay_messages_dropped_total";
+const DISCARDED: &str = "mainstay_messages_discarded_total";
 const DENIED: &str = "mainstay_authorization_denied_total";
 const PACKETS_RECEIVED: &str = "mainstay_packets_received_total";
 const PACKETS_SENT: &str = "mainstay_packets_sent_total";
@@ -74,6 +76,11 @@ pub fn describe() {
         "Messages or copies that were not delivered, by reason"
     );
     dropped_with_login(0);
+    describe_counter!(
+        DISCARDED,
+        Unit::Count,
+        "Stored messages that were dropped before their delivery, other than by their own expiry or an operator's command"
+    );
     describe_counter!(
         DENIED,
         Unit::Count,
@@ -157,6 +164,7 @@ const TYPES: [&str; 14] = [
 pub(super) struct Meter {
     listeners: [ListenerMeter; ListenerKind::ALL.len()],
     dropped: [Counter; DropReason::ALL.len()],
+    discarded: [Counter; Discard::REASONS.len()],
     denied: [Counter; 2],
     beyond_subscriptions: Counter,
     rate_limited: [Counter; Scope::ALL.len()],
@@ -199,6 +207,8 @@ impl Meter {
         Self {
             listeners: ListenerKind::ALL.map(ListenerMeter::new),
             dropped: DropReason::ALL.map(|why| zero(counter!(DROPPED, "reason" => why.label()))),
+            discarded: Discard::REASONS
+                .map(|why| zero(counter!(DISCARDED, "reason" => why.label()))),
             denied: ["publish", "subscribe"]
                 .map(|action| zero(counter!(DENIED, "action" => action))),
             rate_limited: Scope::ALL
@@ -270,6 +280,9 @@ impl Meter {
         for ((meter, count), total) in dropped.zip(&self.totals.dropped) {
             increase(total, add(meter, count));
         }
+        if !counters.discards.is_empty() {
+            self.add_discards(&std::mem::take(&mut counters.discards));
+        }
         add(&self.denied[0], &mut counters.denied_publish);
         add(&self.denied[1], &mut counters.denied_subscribe);
         add(
@@ -301,6 +314,14 @@ impl Meter {
                 *last = now;
             }
         }
+    }
+
+    #[cold]
+    fn add_discards(&self, discards: &Discards) {
+        for (meter, reason) in self.discarded.iter().zip(Discard::REASONS) {
+            meter.increment(discards.total(reason));
+        }
+        self.totals.discards().merge(discards);
     }
 }
 

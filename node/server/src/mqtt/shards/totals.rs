@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mainstay_proto::mainstay::v1::TrafficSample;
+use mainstay_proto::mainstay::v1::{DiscardedMessages, TrafficSample};
 
 use super::{handle::Shards, traffic_history::Totals};
 
@@ -19,5 +19,10 @@ impl Shards {
     /// The messages dropped in the last 15 minutes, by the label of their reason.
     pub fn recent_drops(&self) -> BTreeMap<String, u64> {
         self.traffic().history().recent_drops()
+    }
+
+    /// The stored messages that were discarded in the last 15 minutes.
+    pub fn recent_discards(&self) -> Vec<DiscardedMessages> {
+        self.traffic().history().recent_discards()
     }
 }

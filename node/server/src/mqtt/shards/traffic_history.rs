@@ -15,9 +15,10 @@ use std::{
 use mainstay_core::{
     ids::ShardId,
     protocol::reason::DropReason,
+    state::discards::Discards,
     time::{Moment, WallTime},
 };
-use mainstay_proto::mainstay::v1::TrafficSample;
+use mainstay_proto::mainstay::v1::{DiscardedMessages, TrafficSample};
 
 use crate::runtime::tasks::clock;
 
@@ -43,6 +44,14 @@ pub(super) struct ShardTotals {
     pub(super) received_bytes: AtomicU64,
     pub(super) sent_bytes: AtomicU64,
     pub(super) dropped: [AtomicU64; DropReason::ALL.len()],
+    /// Since the last sample. The shard locks it only in a round that has a discard.
+    discards: Mutex<Discards>,
+}
+
+impl ShardTotals {
+    pub(super) fn discards(&self) -> MutexGuard<'_, Discards> {
+        self.discards.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 #[derive(Debug)]
@@ -60,6 +69,8 @@ struct Sample {
     refused_logins: u64,
     totals: Totals,
     dropped: [u64; DropReason::ALL.len()],
+    /// Since the sample before.
+    discards: Discards,
 }
 
 impl TrafficHistory {
@@ -75,7 +86,7 @@ impl TrafficHistory {
     }
 
     pub(super) fn take_sample(&self, connections: u64, refused_logins: u64) {
-        let sample = Sample {
+        let mut sample = Sample {
             at: clock::now(),
             wall: clock::wall_millis(),
             connections,
@@ -83,6 +94,10 @@ impl TrafficHistory {
             ..self.read()
         };
         let mut samples = self.samples();
+        for shard in &self.shards {
+            let discards = std::mem::take(&mut *shard.discards());
+            sample.discards.merge(&discards);
+        }
         if samples.len() == SAMPLES {
             samples.pop_front();
         }
@@ -120,6 +135,26 @@ impl TrafficHistory {
         reasons
             .map(|(reason, count)| (reason.label().to_owned(), count))
             .collect()
+    }
+
+    pub(super) fn recent_discards(&self) -> Vec<DiscardedMessages> {
+        // The newest first, since only the first receivers are named. The lock keeps a sample from moving any meanwhile.
+        let (samples, mut all) = (self.samples(), Discards::default());
+        for shard in &self.shards {
+            all.merge(&shard.discards());
+        }
+        for sample in samples.iter().rev() {
+            all.merge(&sample.discards);
+        }
+        let messages = all.iter().map(|(discard, messages)| DiscardedMessages {
+            reason: discard.reason.label().to_owned(),
+            principal_id: discard
+                .login
+                .map_or_else(String::new, |login| login.resource_id().to_string()),
+            spool: discard.spool.map(|spool| spool.0.0),
+            messages,
+        });
+        messages.collect()
     }
 
     /// Only the sums of the shards.

@@ -6,6 +6,7 @@
 mod backlogs;
 mod certificates;
 mod clients;
+mod drops;
 mod files;
 mod item;
 mod nodes;

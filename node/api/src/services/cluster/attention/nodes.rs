@@ -1,19 +1,13 @@
 //! What only operators see: the health and warnings of `cluster status`, overload, the nodes' certificates, and dropped messages.
 
 use mainstay_core::{
-    protocol::reason::DropReason,
     state::{replica::Replica, stalls::Stalls},
     time::WallTime,
 };
-use mainstay_proto::mainstay::v1::{
-    AttentionItem, ClusterStatus, NodeStatistics, attention_item::Severity,
-};
+use mainstay_proto::mainstay::v1::{AttentionItem, ClusterStatus, attention_item::Severity};
 
-use super::{certificates, item, overload};
-use crate::{
-    context::prose::counted,
-    services::cluster::{NodeParts, health, status},
-};
+use super::{certificates, drops, item, overload};
+use crate::services::cluster::{NodeParts, health, status};
 
 pub(super) async fn items(node: &NodeParts, now: WallTime) -> Vec<AttentionItem> {
     // Stalls have items of their own.
@@ -22,18 +16,15 @@ pub(super) async fn items(node: &NodeParts, now: WallTime) -> Vec<AttentionItem>
         status::status(node, &no_stalls, true),
         node.observer.node_statistics()
     );
-    let mut items = of_status(&status, &node.control.state());
+    let state = node.control.state();
+    let mut items = of_status(&status, &state);
     items.extend(nodes.iter().flat_map(overload::items));
     items.extend(
         nodes
             .iter()
             .flat_map(|node| certificates::of_node(node, now)),
     );
-    items.extend(
-        DropReason::ALL
-            .into_iter()
-            .filter_map(|reason| drops(&nodes, reason)),
-    );
+    items.extend(drops::items(&nodes, &state));
     items
 }
 
@@ -99,59 +90,4 @@ fn of_status(status: &ClusterStatus, state: &Replica) -> Vec<AttentionItem> {
             }),
     );
     items
-}
-
-/// `None` also for a reason that is no [fault](DropReason::is_fault).
-fn drops(nodes: &[NodeStatistics], reason: DropReason) -> Option<AttentionItem> {
-    let (cause, advice, command) = match reason {
-        DropReason::NoSubscriber
-        | DropReason::SessionEnded
-        | DropReason::Expired
-        | DropReason::NotAuthorized
-        | DropReason::Damaged => return None,
-        DropReason::Qos0Slow => (
-            "subscribers were too slow",
-            "make them faster, or use QoS 1, which slows publishers down instead",
-            "mainstay top --sort backlog",
-        ),
-        DropReason::QueueFull => (
-            "queues of persistent sessions were full",
-            "let their clients catch up, or delete sessions that nobody uses",
-            "mainstay top --sort backlog",
-        ),
-        DropReason::LinkFull => (
-            "a link between nodes was overloaded",
-            "check the network and the load of the nodes, or use QoS 1",
-            "mainstay top",
-        ),
-        DropReason::Quota => (
-            "a registry or broker reached its limit of retained messages",
-            "delete retained messages, or raise the limit",
-            "mainstay cluster usage",
-        ),
-        DropReason::TooLarge => (
-            "they exceeded a subscriber's Maximum Packet Size",
-            "raise it in the client, or publish smaller messages",
-            "",
-        ),
-        DropReason::SpoolFull => (
-            "the backlog of a group or integration was full",
-            "make its workers or its target catch up, or raise limits.spool_bytes",
-            "",
-        ),
-    };
-    let counts = nodes
-        .iter()
-        .filter_map(|node| node.recent_drops.get(reason.label()));
-    let count = Some(counts.sum::<u64>()).filter(|count| *count > 0)?;
-    let verb = if count == 1 { "was" } else { "were" };
-    let description = format!(
-        "{} {verb} dropped in the last 15 minutes, because {cause}",
-        counted(count, "message")
-    );
-    Some(AttentionItem {
-        command: command.to_owned(),
-        reason: reason.label().to_owned(),
-        ..item::new(Severity::Warning, "dropped_messages", &description, advice)
-    })
 }

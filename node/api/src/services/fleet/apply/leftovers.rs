@@ -105,7 +105,7 @@ impl Planner<'_> {
         }
     }
 
-    /// A message that its client may not read is dropped when its turn comes.
+    /// A message that its client may not read is dropped when its turn comes, unless its whole subscription is refused.
     fn warn_of_unreadable(&mut self, space: SpaceId) {
         let (before, mut queued) = (Arc::clone(&self.before), BTreeMap::<&str, u64>::new());
         let sessions = before.persistent_sessions();
@@ -122,8 +122,10 @@ impl Planner<'_> {
                 });
                 Some(Vec::from_iter(each))
             };
-            let is_narrowed =
-                |(old, new): (Vec<u8>, Vec<u8>)| old.iter().zip(&new).any(|(old, new)| new < old);
+            let is_narrowed = |(old, new): (Vec<u8>, Vec<u8>)| {
+                let mut both = old.iter().zip(&new);
+                both.any(|(old, new)| *new == 1 && *old != 1)
+            };
             if reach(&before)
                 .zip(reach(&self.trial))
                 .is_some_and(is_narrowed)

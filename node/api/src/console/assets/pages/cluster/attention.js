@@ -82,7 +82,14 @@ const TITLES = {
 };
 
 /** @type {Record<string, string>} */
-const DROP_CAUSES = { spool_full: "#/integrations", quota: "#/topics?tab=retained", link_full: "#/nodes", too_large: "#/clients" };
+const DROP_CAUSES = {
+  spool_full: "#/integrations",
+  quota: "#/topics?tab=retained",
+  link_full: "#/nodes",
+  too_large: "#/clients",
+  session_ended: "#/clients",
+  not_authorized: "#/clients",
+};
 
 /**
  * @param {import("../../app/page.js").Page} page
