@@ -234,11 +234,12 @@ def test_a_stricter_limit_waits_until_the_backlog_fits(cluster, hook, before):
     assert apply(cluster, plant.head + integration(hook, "hook", stricter)) == []
 
 
-def test_rules_that_make_queued_messages_unreadable_warn(cluster):
+def test_rules_that_make_queued_messages_unreadable_warn_unless_the_queue_waits(cluster):
     plant = Plant(cluster, BILLING)
-    plant.subscribe("queue", "t")
+    plant.subscribe("queue", "t/#")
     plant.publish("t", PAYLOADS)
-    assert "some of its 50 queued messages may be dropped" in plant.apply(BILLING.replace("read #", "read typo"))
+    assert not plant.apply(BILLING.replace("read #", "read typo"))
+    assert "some of its 50 queued messages may be dropped" in plant.apply(BILLING.replace("read #", "read t/other"))
     assert not plant.apply(BILLING)
     assert payloads(plant.connect("queue").receive(50)) == PAYLOADS
 

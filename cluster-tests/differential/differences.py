@@ -71,6 +71,14 @@ def may_repeat_in_group(is_connection_open: bool, is_confirmed: bool) -> bool:
     return not is_connection_open and not is_confirmed
 
 
+def unsubscribes_before_leaving(group_has_session: bool) -> bool:
+    """Whether a member leaves its group by UNSUBSCRIBE before its connection ends.
+
+    Mainstay keeps a group with a backlog when the connection of its last member breaks. Mosquitto has no such backlog.
+    """
+    return not group_has_session
+
+
 def keeps_group_backlog(client: Client) -> bool:
     """Whether a client never starts clean over its session, nor stalls without a persistent one.
 

@@ -162,6 +162,9 @@ class Player:
         if not device.connection:
             await self.attend(device)
         assert device.connection
+        members = [one for one in self.clients if one.is_in_group]
+        if device in members and differences.unsubscribes_before_leaving(any(one.has_session for one in members)):
+            await self.request(device, self.encode(device, Unsubscribe(0, JOBS)))
         device.is_leaving = True
         device.connection.limit_reading(None)
         messages = self.burst(device, step.burst) if step.burst else []
