@@ -238,7 +238,8 @@ impl Simulation {
         [before, after]: &[Replica; 2],
     ) -> Vec<SpoolChange> {
         let groups = before.groups().iter();
-        let groups = groups.map(|(spool, one)| (spool, one.space, holds(before, one.space), None));
+        let groups =
+            groups.map(|(spool, one)| (spool, one.space, before.holds_when_full(spool), None));
         let integrations = before.integrations().iter().flat_map(|(one, _)| {
             let holds = one.settings.at_limit == AtLimit::HoldPublishers;
             [one.spool, one.spool.dead_letters()]

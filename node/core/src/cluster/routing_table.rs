@@ -135,7 +135,8 @@ pub struct RoutingTable {
 impl RoutingTable {
     /// Whether publishers have to wait for room in a spool.
     pub(crate) fn holds(&self, space: &SpaceId, spool: SpoolId) -> bool {
-        self.held_partitions.contains(&spool.partition()) && self.catalog.holds_publishers(space)
+        self.held_partitions.contains(&spool.partition())
+            && self.groups.holds(spool, space, &self.catalog)
     }
 
     /// The same for the backlog of an integration.

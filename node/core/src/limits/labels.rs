@@ -6,7 +6,7 @@ use std::time::Duration;
 pub const SETTING_PREFIX: &str = "mainstay-";
 /// The label of a registry or broker that says what happens to messages for a full queue.
 pub const FULL_QUEUE_LABEL: &str = "mainstay-full-queue";
-/// The value of [`FULL_QUEUE_LABEL`] that holds publishers; with any other, the oldest messages are dropped.
+/// The value of [`FULL_QUEUE_LABEL`] that holds publishers. With `drop`, even reserved groups drop their oldest messages.
 pub const HOLD_PUBLISHERS: &str = "hold";
 /// The label of a registry or broker that sets the order within its groups: `device` or `none`.
 pub const GROUP_ORDER_LABEL: &str = "mainstay-group-order";

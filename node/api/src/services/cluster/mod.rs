@@ -189,7 +189,7 @@ impl ClusterService for ClusterHandler {
                 is_gone,
             })
         };
-        self.as_admin(&request, asked, work).await
+        self.as_admin(&request, asked, Box::pin(work)).await
     }
 
     async fn drain(

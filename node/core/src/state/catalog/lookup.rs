@@ -102,11 +102,17 @@ impl Catalog {
     /// Whether publishers wait for room in the full queue of a persistent session of this space, instead of its oldest
     /// messages being dropped. A label says so, for every client of the API can set those.
     pub fn holds_publishers(&self, space: &SpaceId) -> bool {
-        let (SpaceId::Registry(id) | SpaceId::Broker(id)) = space;
-        self.resources.get(id).is_some_and(|resource| {
-            let value = resource.settings.labels.get(FULL_QUEUE_LABEL);
-            value.is_some_and(|value| &**value == HOLD_PUBLISHERS)
-        })
+        self.full_queue_holds(space) == Some(true)
+    }
+
+    /// What the label `mainstay-full-queue` chooses, if it has a known value.
+    pub(crate) fn full_queue_holds(&self, space: &SpaceId) -> Option<bool> {
+        let labels = &self.resources.get(&space.id())?.settings.labels;
+        match &**labels.get(FULL_QUEUE_LABEL)? {
+            HOLD_PUBLISHERS => Some(true),
+            "drop" => Some(false),
+            _ => None,
+        }
     }
 
     /// Whether the groups of this space keep the messages of one device, or one publisher, in order across their members.

@@ -14,6 +14,10 @@ use crate::{
 pub struct Reservations(OrdMap<(SpaceId, Arc<str>), u32>);
 
 impl Reservations {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub fn contains(&self, space: SpaceId, group: &str) -> bool {
         !self.0.is_empty() && self.0.contains_key(&(space, group.into()))
     }

@@ -36,6 +36,8 @@ pub struct Groups {
     consumers: OrdSet<(Incarnation, SpoolId)>,
     /// Until when groups outlast their members.
     kept: Deadlines<SpoolId>,
+    /// The groups that hold publishers because they are reserved, or were; see `apply/default_hold.rs`.
+    holding: OrdSet<SpoolId>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -83,6 +85,7 @@ pub enum Record {
     Disconnected(SpoolId, Arc<SessionKey>),
     /// The login of the last member of a kept group.
     LastLogin(SpoolId, Principal),
+    Holds(SpoolId),
 }
 
 impl Groups {
@@ -147,6 +150,23 @@ impl Groups {
 
     pub(crate) fn is_member(&self, key: &SessionKey) -> bool {
         self.memberships.contains_key(key)
+    }
+
+    /// Whether a group holds publishers when it is full. The label of its space decides, and otherwise its reservation.
+    pub(crate) fn holds(&self, spool: SpoolId, space: &SpaceId, catalog: &Catalog) -> bool {
+        let by_label = catalog.full_queue_holds(space);
+        by_label.unwrap_or_else(|| self.holding.contains(&spool))
+    }
+
+    pub(in crate::state) fn holding(&self) -> &OrdSet<SpoolId> {
+        &self.holding
+    }
+
+    pub(in crate::state) fn set_holding(&mut self, spool: SpoolId, holds: bool) {
+        match holds {
+            true => self.holding.insert(spool),
+            false => self.holding.remove(&spool),
+        };
     }
 
     /// The group that a session has joined by this filter.
@@ -426,6 +446,7 @@ impl Groups {
         }
         self.set_consumer(spool, None);
         self.set_last_login(spool, None);
+        self.holding.remove(&spool);
         self.groups.remove(&spool);
         true
     }
@@ -459,6 +480,11 @@ impl Groups {
                 disconnected.map(move |key| Record::Disconnected(spool, Arc::clone(key)));
             let last_login = group.last_login.map(|one| Record::LastLogin(spool, one));
             let details = limits.chain(disconnected).chain(last_login);
+            let details = details.chain(
+                self.holding
+                    .contains(&spool)
+                    .then_some(Record::Holds(spool)),
+            );
             std::iter::once(head).chain(members).chain(details)
         });
         groups.chain(
@@ -515,6 +541,10 @@ impl Groups {
                     return Err("a session that has left a group by DISCONNECT is its member");
                 }
                 self.note_disconnect(spool, &key);
+            }
+            Record::Holds(spool) => {
+                self.get(spool).ok_or("only a group holds publishers")?;
+                self.set_holding(spool, true);
             }
             Record::LastLogin(spool, login) => {
                 let group = self.get(spool).filter(|group| group.members.is_empty());

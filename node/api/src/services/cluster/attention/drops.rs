@@ -144,7 +144,7 @@ fn remedy(reason: DropReason) -> Option<(&'static str, &'static str, &'static st
         ),
         DropReason::SpoolFull => (
             "the backlog of a group or integration was full",
-            "make its workers or its target catch up, or raise limits.spool_bytes",
+            "make its workers or its target catch up, grow the disks, or let it hold publishers",
             "",
         ),
     })

@@ -109,6 +109,7 @@ impl Replica {
             ChangeEffect::Catalog(revoked) => step.effects.push(Effect::Catalog { revoked }),
         }
         self.review_members(step, first_effect, &reserved);
+        self.hold_newly_reserved(step, &reserved);
         Outcome::Done(step.position)
     }
 

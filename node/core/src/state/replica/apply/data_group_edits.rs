@@ -78,6 +78,7 @@ impl Replica {
     /// data groups.
     #[inline]
     pub(super) fn follow_effects(&mut self, first: usize, effects: &mut Vec<Effect>) {
+        self.review_holding_groups(first, effects);
         if !self.data_groups.is_unused() {
             self.relay_effects(first, effects);
         }

@@ -37,7 +37,7 @@ impl Replica {
                 if qos == QoS::AtMostOnce && group.connected == 0 {
                     return step.count_dropped(DropReason::NoSubscriber, 1);
                 }
-                if is_held(spool) && self.catalog.holds_publishers(space) {
+                if is_held(spool) && self.groups.holds(spool, space, &self.catalog) {
                     return step.count_dropped(DropReason::SpoolFull, 1);
                 }
                 let block = by_name.entry(name).or_insert_with(|| {

@@ -144,7 +144,7 @@ impl Replica {
         time: ClusterTime,
     ) {
         let (topic, mut blocks) = (will.topic.as_str(), Vec::new());
-        let holds_publishers = || self.catalog.holds_publishers(&will.space);
+        let holds = |spool| self.groups.holds(spool, &will.space, &self.catalog);
         self.groups
             .find(&will.space, topic, &self.catalog, |spool, group, name| {
                 if will.qos == QoS::AtMostOnce && group.connected == 0 {
@@ -155,8 +155,7 @@ impl Replica {
                 } else {
                     COPY_OVERHEAD + topic.len() + will.body.bytes()
                 };
-                if copied > *step.will_copy_bytes || self.refuses_will(spool) && holds_publishers()
-                {
+                if copied > *step.will_copy_bytes || self.refuses_will(spool) && holds(spool) {
                     step.report_discard(self.discard_of_spool(DropReason::SpoolFull, spool), 1);
                     return step.count_dropped(DropReason::SpoolFull, 1);
                 }
@@ -257,7 +256,7 @@ impl SpoolOwners for Owners<'_> {
 
     fn holds(&self, space: &SpaceId, spool: SpoolId) -> bool {
         if !spool.is_of_integration() {
-            return self.catalog.holds_publishers(space);
+            return self.groups.holds(spool, space, self.catalog);
         }
         // Below level 8, dead letters drop their oldest even under `hold`.
         let backlog = match self.level >= FeatureLevel::RELEASE_0_4 {
