@@ -272,7 +272,7 @@ config:
     spool_bytes: null
     # -- Maximum size in bytes of the backlogs and streams of a registry or broker (default: follows `persistence.size`)
     space_spool_bytes: null
-    # -- Maximum size in bytes of all backlogs and streams, which each node stores (default: half of what its volume can spare)
+    # -- Maximum size in bytes of all backlogs and streams, which each node stores (default: follows `persistence.size`)
     cluster_spool_bytes: null
     # -- Bytes of queued messages kept in memory, at least 1 MiB; the rest is read from disk on delivery
     queue_memory_bytes: 67108864

@@ -186,17 +186,23 @@ impl ConsumerAssignments {
         }
     }
 
-    /// Not before the first group or integration, which also shows that all nodes know the command.
+    /// Below feature level 11, the settings wait for the first group or integration, which shows that all nodes know the command.
     pub(super) fn propose_limits(&mut self, context: &mut Context<'_>) {
         let (node, mut limits) = (context.config.node, context.config.spool_limits);
         if context.state.level() >= FeatureLevel::RELEASE_0_7 {
             self.propose_disk_share(context);
-        } else {
-            limits = limits.or(SpoolLimits::default());
-        }
-        if self.proposed_limits == Some(limits)
-            || context.state.groups().is_empty() && context.state.integrations().routes().is_empty()
+        } else if context.state.groups().is_empty()
+            && context.state.integrations().routes().is_empty()
         {
+            return;
+        }
+        let spools = context.state.spools();
+        if !spools.follows_disks() {
+            // A setting that is removed before the limits follow the disks must drop no backlog.
+            let former = spools.limits_of(node).unwrap_or_default();
+            limits = limits.or(former.largest(SpoolLimits::default()));
+        }
+        if self.proposed_limits == Some(limits) {
             return;
         }
         let command = Command::LimitSpools { node, limits };
@@ -335,15 +341,18 @@ fn awaits_removal(context: &Context<'_>, id: PartitionId) -> bool {
     rest.any(|command| matches!(command, Relayed::Complete { partition, dead: 1.., .. } if *partition == id))
 }
 
+pub(super) fn consumer_shard(context: &Context<'_>, spool: SpoolId) -> ShardId {
+    ShardId((spool.0.index().0 % u64::from(context.config.shards)) as u8)
+}
+
 fn consume(
     context: &mut Context<'_>,
     partition: PartitionId,
     state: Option<(Arc<Group>, Arc<Partition>)>,
 ) {
-    let shard = partition.spool.0.index().0 % u64::from(context.config.shards);
     let switch = switch_role(context, partition);
     context.send_to_shard(
-        ShardId(shard as u8),
+        consumer_shard(context, partition.spool),
         ShardEvent::Consume {
             partition,
             state,

@@ -84,6 +84,7 @@ const EXCEPTIONS: &[(&str, &[GrowsWith], &str)] = &[
         &[OwnTenant, OtherTenants],
         NEW_LIMITS,
     ),
+    ("report a disk", &[OwnTenant, OtherTenants], NEW_LIMITS),
     ("relay other limits", &[OwnTenant, OtherTenants], NEW_LIMITS),
     (
         "change the labels of a registry",

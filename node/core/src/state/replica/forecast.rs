@@ -1,6 +1,6 @@
 //! Estimates when each spool that holds publishers will be full, if nothing of it is consumed.
 //!
-//! A backlog's rate is its size over its age. That needs no history, so every node gives the same answer, also after a restart.
+//! A backlog's rate is its size over its age. That needs no history, so every node gives the same estimate, also after a restart.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -12,15 +12,15 @@ use crate::{
 
 /// A younger backlog is that of a consumer that keeps up, and says little about the rate.
 const MIN_AGE: Duration = Duration::from_secs(5);
-/// Above the longest batch cutoff and a failover.
+/// This age exceeds the longest batch cutoff and a failover.
 const BEHIND_AFTER: Duration = Duration::from_secs(300);
-/// Less than this leaves an operator no working day.
+/// A day lets an operator act during working hours.
 const URGENT: Duration = Duration::from_secs(24 * 3_600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Forecast {
     pub space: SpaceId,
-    /// Zero only while the spool is full; `None` if its consumer keeps up.
+    /// The time is zero only while the spool is full; `None` if its consumer keeps up.
     pub time_left: Option<Duration>,
     /// The backlog is old, or has used a quarter of its time. Otherwise it may be the usual one of a slow target.
     pub is_behind: bool,
@@ -31,6 +31,8 @@ pub struct Forecast {
 struct Growth {
     bytes: u64,
     per_second: f64,
+    /// The bytes of the backlogs that drop.
+    dropping: u64,
 }
 
 impl Forecast {
@@ -48,18 +50,20 @@ impl Growth {
         limit.saturating_sub(self.bytes) as f64 / self.per_second
     }
 
-    /// Beyond a shared limit, the spools that still take messages have a further quarter of it.
+    /// The spools that still take messages beyond a shared limit have a further quarter of it. Backlogs that drop give up their
+    /// space only while they are the largest.
     fn seconds_until_shared(self, limit: u64) -> f64 {
-        match self.bytes > limit {
-            true => self.seconds_until(limit.saturating_add(limit / 4)),
-            false => self.seconds_until(limit),
+        let left = limit - self.dropping.min(limit / 2);
+        match self.bytes > left {
+            true => self.seconds_until(left.saturating_add(limit / 4)),
+            false => self.seconds_until(left),
         }
     }
 }
 
 impl Replica {
-    /// By the spool of a group, a backlog or dead letters. Streams and spools that drop do not count towards the shared limits
-    /// here, since they make room. Looks at every spool.
+    /// The forecasts of groups, backlogs and dead letters. Streams do not count towards the shared limits
+    /// here, since they give up their space. Looks at every spool.
     pub fn forecasts(&self, now: ClusterTime) -> BTreeMap<SpoolId, Forecast> {
         let groups = self
             .groups
@@ -69,22 +73,21 @@ impl Replica {
             let spools = [one.spool, one.spool.dead_letters()];
             spools.map(|spool| (spool, one.space, one.settings.backlog_bytes))
         });
-        let holding = groups.chain(integrations);
         let (mut forecasts, mut growing) = (BTreeMap::new(), Vec::new());
-        // By data group, and by space or for all spaces.
+        // The sums are by data group, and by space or for all spaces.
         let mut shared: BTreeMap<_, Growth> = BTreeMap::new();
-        for (spool, space, own_limit) in holding.filter(|one| self.holds_when_full(one.0)) {
-            let is_full = self.is_held(spool);
+        for (spool, space, own_limit) in groups.chain(integrations) {
+            let (holds, is_full) = (self.holds_when_full(spool), self.is_held(spool));
             let forecast = Forecast {
                 space,
                 time_left: is_full.then_some(Duration::ZERO),
                 is_behind: is_full,
             };
-            forecasts.insert(spool, forecast);
+            forecasts.extend(holds.then_some((spool, forecast)));
             for id in self.partitions_of(spool) {
                 let backlog = self.partition_backlog(id).unwrap_or_default();
                 let age = backlog.oldest.map(|oldest| now.since(oldest));
-                let age = age.filter(|age| *age >= MIN_AGE && !is_full);
+                let age = age.filter(|age| *age >= MIN_AGE && holds && !is_full);
                 let (bytes, log) = (
                     backlog.bytes,
                     self.data_groups.partition(id).map(|_| id.number),
@@ -92,10 +95,17 @@ impl Replica {
                 let per_second = age.map_or(0.0, |age| bytes as f64 / age.as_secs_f64());
                 for scope in [Some(space), None] {
                     let sum = shared.entry((log, scope)).or_default();
-                    sum.bytes += bytes;
+                    match holds {
+                        true => sum.bytes += bytes,
+                        false => sum.dropping += bytes,
+                    }
                     sum.per_second += per_second;
                 }
-                let own = Growth { bytes, per_second };
+                let own = Growth {
+                    bytes,
+                    per_second,
+                    dropping: 0,
+                };
                 growing.extend(age.map(|age| (spool, log, own_limit, own, age)));
             }
         }

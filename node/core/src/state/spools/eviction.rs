@@ -99,9 +99,9 @@ impl Spools {
         let in_space = self
             .exceeds_space_limit(id, limits)
             .then_some((Some(*space), limits.space_bytes));
-        let in_cluster = self
-            .exceeds_cluster_limit(id, limits)
-            .then_some((None, limits.cluster_bytes));
+        let in_cluster = (self.exceeds_cluster_limit(id, limits)
+            || self.is_far_above_cluster_limit(id, limits) && !owners.holds(space, id.spool))
+        .then_some((None, limits.cluster_bytes));
         in_space
             .into_iter()
             .chain(in_cluster)

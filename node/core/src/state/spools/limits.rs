@@ -29,13 +29,13 @@ impl SpoolLimits {
     /// A limit that follows the disks. Needs feature level 11.
     pub const UNSET: u64 = 0;
 
-    /// The limits of spools that may take this many bytes together. One spool cannot take all, so that a single abandoned backlog
-    /// does not evict the whole history of its tenant's streams.
+    /// The limits at which a space may take this many bytes. One spool cannot take all of them, so that a single abandoned backlog
+    /// does not evict the whole history of its tenant's streams. Likewise, one space leaves room for the others.
     pub(super) fn of_share(bytes: u64) -> Self {
         Self {
             spool_bytes: bytes / 4 * 3,
             space_bytes: bytes,
-            cluster_bytes: bytes,
+            cluster_bytes: bytes.saturating_add(bytes / 4),
         }
     }
 
@@ -52,7 +52,7 @@ impl SpoolLimits {
         (self.spool_bytes / 16).min(CHUNK_BYTES)
     }
 
-    pub(super) fn largest(self, other: Self) -> Self {
+    pub(crate) fn largest(self, other: Self) -> Self {
         self.zip(other, u64::max)
     }
 

@@ -22,6 +22,11 @@ impl Spools {
         largest.reduce(SpoolLimits::largest).unwrap_or(by_disk)
     }
 
+    /// Whether a node has reported its disk, which needs feature level 11.
+    pub(crate) fn follows_disks(&self) -> bool {
+        self.disk_limits.is_some()
+    }
+
     pub(crate) fn limits_of(&self, node: NodeId) -> Option<SpoolLimits> {
         self.limits.get(&node).copied()
     }
@@ -51,10 +56,10 @@ impl Spools {
     }
 
     fn change_limits(&mut self, stored: u64, change: impl FnOnce(&mut Self)) {
-        let before = self.limits();
+        let (before, followed_disks) = (self.limits(), self.follows_disks());
         change(self);
         self.disk_limits = self.limits_from_disks(before, stored).or(self.disk_limits);
-        if self.limits() != before {
+        if self.limits() != before || self.follows_disks() != followed_disks {
             self.review_all_held();
             let streams = self
                 .partitions
@@ -78,8 +83,8 @@ impl Spools {
 mod tests {
     use super::*;
     use crate::{
-        ids::{LogPosition, ResourceId, SpaceId},
-        state::spools::{AtLimit, Block},
+        ids::{FolderId, LogPosition, ResourceId, SpaceId},
+        state::spools::{AtLimit, Block, PartitionId, SpoolLogin, SpoolOwners},
     };
 
     const MIB: u64 = 1 << 20;
@@ -124,7 +129,7 @@ mod tests {
                 spool_bytes,
                 ..UNSET
             }),
-            [1, 400, 400]
+            [1, 400, 500]
         );
         assert_eq!(with(cluster(8)), [300, 400, 8]);
         assert_eq!(with(cluster(800)), [600, 800, 800]);
@@ -159,6 +164,65 @@ mod tests {
         assert!(spools.is_disk_share_due(node, 8 * MIB, MIB));
         spools.set_disk_share(node, 8 * MIB, MIB);
         assert_eq!(spools.limits(), SpoolLimits::of_share(8 * MIB));
+    }
+
+    fn fill(spools: &mut Spools, id: PartitionId, space: u8, mib: u64, at_limit: AtLimit) {
+        if spools.partition(id).is_none() {
+            spools.create(id, SpaceId::Broker(ResourceId::from_random([space; 17])));
+        }
+        let block = Block {
+            data: vec![0; MIB as usize].into(),
+            records: 1,
+            time: ClusterTime(0),
+        };
+        for _ in 0..mib {
+            spools.append_evicting(id, &block, at_limit, &at_limit);
+        }
+    }
+
+    impl SpoolOwners for AtLimit {
+        fn tenant(&self, _: SpoolId, _: &SpaceId) -> Option<FolderId> {
+            None
+        }
+
+        fn login(&self, _: SpoolId) -> SpoolLogin {
+            SpoolLogin::Space
+        }
+
+        fn holds(&self, _: &SpaceId, _: SpoolId) -> bool {
+            *self == Self::HoldPublishers
+        }
+    }
+
+    #[test]
+    fn backlogs_that_fill_a_shared_limit_can_drain_past_a_few_rejected_messages() {
+        let mut spools = with_disks(&[64]);
+        let [one, other] = [2, 4].map(SpoolId::of_integration);
+        for spool in [one, other] {
+            fill(
+                &mut spools,
+                spool.partition(),
+                1,
+                33,
+                AtLimit::HoldPublishers,
+            );
+        }
+        assert!(spools.held().contains(&other.partition()));
+        let dead_letters = one.dead_letters().partition();
+        fill(&mut spools, dead_letters, 1, 3, AtLimit::HoldPublishers);
+        assert!(!spools.held().contains(&dead_letters));
+        fill(&mut spools, dead_letters, 1, 2, AtLimit::HoldPublishers);
+        assert!(spools.held().contains(&dead_letters));
+    }
+
+    #[test]
+    fn many_small_backlogs_exceed_the_limit_of_the_cluster_by_a_quarter_at_most() {
+        let mut spools = with_disks(&[64]);
+        for number in 0..100 {
+            let id = SpoolId(LogPosition(number.into())).partition();
+            fill(&mut spools, id, number, 3, AtLimit::DropOldest);
+        }
+        assert!(spools.sealed_bytes() + spools.open_bytes() <= 101 * MIB);
     }
 
     #[test]

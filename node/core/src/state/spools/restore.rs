@@ -34,7 +34,7 @@ enum Kind {
     Block(PartitionId, Block),
     /// From feature level 9 on.
     StreamChunk(ChunkInfo, Option<Bytes>, ChunkTimes),
-    /// From feature level 11 on, as the next one.
+    /// This record and the next need feature level 11.
     DiskShare(NodeId, u64),
     DiskLimits(SpoolLimits),
 }

@@ -280,17 +280,40 @@ impl Spools {
     /// all its groups together exceed it by half at most.
     pub(super) fn exceeds_space_limit(&self, id: PartitionId, limits: SpoolLimits) -> bool {
         self.partitions.get(&id).is_some_and(|(space, partition)| {
+            let bytes = self.spaces.get(space).copied().unwrap_or(0);
             partition.bytes() > limits.space_bytes / (2 * SPACE_GROUPS as u64)
-                && self.spaces.get(space) > Some(&limits.space_bytes)
+                && self.counts_as_above(id, partition, bytes, limits.space_bytes)
         })
     }
 
     /// Likewise, the cluster's limit leaves each partition one chunk.
     pub(super) fn exceeds_cluster_limit(&self, id: PartitionId, limits: SpoolLimits) -> bool {
-        self.sealed_bytes + self.open_bytes > limits.cluster_bytes
-            && self
-                .partition(id)
-                .is_some_and(|partition| partition.bytes_after_oldest() >= limits.chunk_bytes())
+        let bytes = self.sealed_bytes + self.open_bytes;
+        bytes > limits.cluster_bytes
+            && self.partition(id).is_some_and(|partition| {
+                partition.bytes_after_oldest() >= limits.chunk_bytes()
+                    && self.counts_as_above(id, partition, bytes, limits.cluster_bytes)
+            })
+    }
+
+    /// A few dead letters pass a shared limit: full ones stop their forwarder, so the backlogs that fill the limit would never drain.
+    fn counts_as_above(&self, id: PartitionId, own: &Partition, bytes: u64, limit: u64) -> bool {
+        let spool = id.spool;
+        let is_spared = || {
+            let is_dead_letters =
+                spool.is_of_integration() && !spool.is_of_stream() && spool != spool.backlog();
+            is_dead_letters && self.follows_disks() && own.bytes() <= limit / 16
+        };
+        bytes > limit && (bytes / 2 > limit || !is_spared())
+    }
+
+    /// The chunk that [`Self::exceeds_cluster_limit`] leaves each partition must not let many small backlogs fill the disk.
+    pub(super) fn is_far_above_cluster_limit(&self, id: PartitionId, limits: SpoolLimits) -> bool {
+        let limit = limits.cluster_bytes;
+        self.sealed_bytes + self.open_bytes > limit.saturating_add(limit / 4)
+            && self.follows_disks()
+            && (self.partition(id))
+                .is_some_and(|own| own.bytes() > limit / (2 * SPACE_GROUPS as u64))
     }
 
     /// How many bytes a partition can take before any limit drops or holds something.
