@@ -297,6 +297,23 @@ groups:
       summary: An integration makes no progress
       description: '{{ $value }} integrations are stalled, with the cause {{ $labels.cause }}.'
       runbook_url: node/docs/operate/runbook.md#mainstayintegrationstalled
+  - alert: MainstayBacklogFills
+    expr: min by (job, namespace, service, kind, name, resource) (mainstay_backlog_time_left_seconds{job=~"mainstay.*"}) > 0 < 86400
+    for: 1m
+    labels:
+      severity: warning
+    annotations:
+      summary: A backlog will hold its publishers within a day
+      description: '{{ $labels.name }} of {{ $labels.resource }} is full in {{ $value | humanizeDuration }}, unless it is consumed.'
+      runbook_url: node/docs/operate/runbook.md#mainstaybacklogfills
+  - alert: MainstayBacklogFull
+    expr: min by (job, namespace, service, kind, name, resource) (mainstay_backlog_time_left_seconds{job=~"mainstay.*"}) == 0
+    labels:
+      severity: critical
+    annotations:
+      summary: A full backlog holds its publishers
+      description: '{{ $labels.name }} of {{ $labels.resource }} is full.'
+      runbook_url: node/docs/operate/runbook.md#mainstaybacklogfull
   - alert: MainstaySpoolsOverflow
     expr: sum by (job, namespace, service) (increase(mainstay_messages_dropped_total{job=~"mainstay.*", reason="spool_full"}[15m])) > 0
     labels:

@@ -258,7 +258,7 @@ def test_publishers_stay_held_until_the_full_queue_has_drained(topics):
             publisher.read_until(lambda: len(publisher.seen[PUBACK]) == len(sent), 2)
         assert len(sent) > 10
         plant.head = plant.head.replace('"hold"', '"drop"')
-        assert "keeps the label mainstay-full-queue=hold" in plant.apply(BILLING) and plant.deferred()
+        assert "keeps holding publishers" in plant.apply(BILLING) and plant.deferred()
         assert payloads(plant.connect("queue").receive(len(sent))) == sent
         until("the label is removed", lambda: not plant.deferred(), SECONDS, 0.2)
         assert apply(cluster, plant.head + BILLING) == []

@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from support import admin
+from support import admin, packets
 from support.cluster import Cluster
 from support.polling import until
 from support.spaces import Space, cli
@@ -41,7 +41,7 @@ def busy_worker(space, login):
 
 def expect_backlog(space, login, jobs):
     """The group goes on collecting without a member, and the next worker gets all."""
-    until("the member has left", lambda: not any(int(group["member_count"]) for group in groups(space)), WAIT, 0.1)
+    until("the member has left", lambda: not any(group.get("members") for group in groups(space)), WAIT, 0.1)
     jobs = jobs + publish(space, "jobs/later", 3)
     assert [int(group["backlog_messages"]) for group in groups(space)] == [len(jobs)]
     worker = space.client(login)
@@ -97,6 +97,32 @@ def test_a_reserved_group_outlasts_a_worker_that_leaves_until_an_operator_delete
         assert space.run("group", "delete", GROUP)[1] == f'deleted the group "{GROUP}" with 2 messages\n'
         assert "there is no group" in space.run("group", "delete", GROUP)[2]
         assert not groups(space) and not losses(space, "session_ended")
+
+
+@pytest.mark.parametrize("processed", [5, 20])
+def test_status_counts_exactly_what_the_last_worker_of_a_group_leaves_behind(cluster, processed):
+    """The acknowledgements and the DISCONNECT come in one write, so the group ends before its progress is stored."""
+    def discarded():
+        counts = (admin.counted(node, "mainstay_messages_discarded_total", "reason") for node in cluster.nodes)
+        return sum(one.get("session_ended", 0) for one in counts)
+
+    with Space(cluster) as space:
+        worker, before = busy_worker(space, space.own), discarded()
+        jobs = worker.receive(len(publish(space, "jobs/a", 20)))
+        worker.send(*(packets.answer(packets.PUBACK, job.packet_id) for job in jobs[:processed]), packets.BYE)
+        until("the group has ended", lambda: not groups(space), WAIT, 0.1)
+        if processed < len(jobs):
+            assert "15 for a former group" in until("the loss is reported", lambda: losses(space, "session_ended"), 10, 0.2)
+        assert discarded() - before == len(jobs) - processed
+
+
+def test_a_reserved_group_keeps_its_backlog_if_its_worker_restarts_while_the_rule_is_mistyped(cluster):
+    with Space(cluster) as space:
+        login = space.user("worker", *rules("allow read jobs/#", "allow join workers"))
+        worker, jobs = busy_worker(space, login), publish(space, "jobs/a", 20)
+        space.cli("user", "update", "worker", *rules("allow read jobs/#", "allow join wokers"))
+        worker.disconnect(WAIT)
+        expect_backlog(space, login, jobs)
 
 
 @pytest.mark.parametrize("others", [[], ["news"]], ids=["alone", "beside another subscription"])

@@ -130,7 +130,7 @@ def test_another_attempt_does_not_delete_the_claim(restore, state):
     objects = shown(restore(claims=[0], **state))
     assert not kind(objects, "PersistentVolumeClaim")
     (container,) = one(objects, "Pod")["spec"]["containers"]
-    assert container["args"] == ["backup", "restore", LOCATION, "--data=/var/lib/mainstay", "--pause-integrations", *KEYS]
+    assert container["args"] == ["backup", "restore", LOCATION, "--data=/var/lib/mainstay", *KEYS]
 
 
 @pytest.mark.parametrize("replicas, claims", [(3, [0, 1, 2]), (3, [1, 2]), (0, [0, 1, 2]), (1, [0]), (1, [])])

@@ -104,6 +104,21 @@ def test_a_reserved_group_holds_its_publishers_also_while_its_rule_is_mistyped(c
         assert [message.payload for message in group.connect().receive(held)][:held] == device.acknowledged[:held]
 
 
+def test_a_file_that_chooses_dropping_waits_until_a_reserved_group_has_space(cluster, broker, tmp_path):
+    def labels():
+        return new_api(cluster).get(f"/iot-broker/v1/brokers/{broker.id}").get("labels", {})
+
+    group, file = ReservedGroup(broker), tmp_path / "fleet.toml"
+    name = new_api(cluster).get(f"/iot-broker/v1/brokers/{broker.id}")["name"]
+    file.write_text(f'folder = "{cluster.folder_id}"\n[[broker]]\nname = "{name}"\nlabels.mainstay-full-queue = "drop"\n')
+    with ImpatientDevice(cluster, broker.login, "t", SIZE) as device:
+        wait_held(broker, device)
+        code, _, error = cluster.run("apply", file)
+        assert code == 0 and "keeps holding publishers" in error and not labels(), error
+    assert [message.payload for message in group.connect().receive(len(device.acknowledged))][:1] == device.acknowledged[:1]
+    until("the label is set", labels, WAIT, 0.2)
+
+
 @pytest.mark.parametrize("kind", ["unreserved", "label"])
 def test_other_groups_drop(cluster, kind):
     with Broker(cluster, labels={"mainstay-full-queue": "drop"} if kind == "label" else {}) as broker:

@@ -48,7 +48,7 @@ def read_stream(cluster, path):
     api, start, found = new_api(cluster), "earliest", []
     while True:
         page = api.get(f"{path}/messages", pageSize=1_000, **{"from": start})
-        found += [base64.b64decode(message["payload"]) for message in page.get("messages", [])]
+        found += [base64.b64decode(one["message"]["payload"]) for one in page.get("messages", [])]
         if not page.get("hasMore"):
             return found
         start = f"offset:{page['nextOffset']}"

@@ -46,7 +46,7 @@ pub(crate) struct Ledger {
     spool: Option<SpoolId>,
     /// Owed, and neither delivered nor known to be dropped.
     waiting: BTreeSet<PubNo>,
-    /// Those that waited in a queue when a rule denied its user some of the topics.
+    /// The messages that waited in a queue when a rule denied its user some of the topics.
     unreadable: BTreeSet<PubNo>,
     settled: BTreeSet<PubNo>,
     /// Permitted drops of which only the number is known.

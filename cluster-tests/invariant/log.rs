@@ -83,6 +83,7 @@ impl Simulation {
                 | Effect::Catalog { revoked: None }
                 | Effect::QueuedFilter(_)
                 | Effect::DeadlineStored
+                | Effect::GroupLeft { .. }
                 | Effect::RetainedScanPaused { .. }
                 | Effect::DeviceOffline { .. }
                 | Effect::SlowSubscriber { .. }

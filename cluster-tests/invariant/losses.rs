@@ -23,12 +23,12 @@ use crate::{invariant::Promise, simulation::Simulation};
 /// Messages that have left the state, and that neither a consumer nor an operator has taken by their offsets.
 #[derive(Clone, Copy, Debug)]
 enum Loss {
-    /// Of all queues together.
+    /// The count is of all queues together.
     QueueOverflow(u64),
-    /// Without the messages that have an expiry.
+    /// The count omits the messages that have an expiry.
     SessionEnd(Principal, u64),
     SpoolOverflow(SpoolId, u64),
-    /// Also without a backlog, since later messages are lost.
+    /// A group without a backlog counts too, since later messages are lost.
     GroupEnd(SpoolId),
     IntegrationEnd(SpoolId),
 }

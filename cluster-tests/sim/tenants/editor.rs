@@ -221,7 +221,7 @@ impl Simulation {
         let denial = account.rule(false, topic);
         let name = match self.rng.below(6) {
             0 => {
-                role.rules = vec![account.rule(true, "typo/#")];
+                role.rules = vec![account.rule(true, "typo/only/#")];
                 "operator mistypes a role"
             }
             1 => {

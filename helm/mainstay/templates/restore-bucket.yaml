@@ -47,8 +47,7 @@ spec:
 {{- with .Values.restore }}
 {{- if ne .at "latest" }}{{ $args = append $args (print "--at=" .at) }}{{ end }}
 {{- with .cluster }}{{ $args = append $args (print "--cluster=" .) }}{{ end }}
-{{- /* Named in both cases, since the image of 0.6.0 has the other default. */}}
-{{- $args = append $args (ternary "--pause-integrations" "--pause-integrations=false" .pauseIntegrations) }}
+{{- if not .pauseIntegrations }}{{ $args = append $args "--pause-integrations=false" }}{{ end }}
 {{- end }}
 {{- $spec := include "mainstay.volumePodSpec" (dict "root" . "args" $args "claim" $claim "mountPath" "/var/lib/mainstay" "readOnly" false "resources" .Values.resources) | fromYaml }}
 {{- include "mainstay.addBucket" (list . $spec $name) }}

@@ -68,7 +68,7 @@ impl Republisher {
         }
     }
 
-    /// For the records for which [`IntegrationRecord::is_inbound_of`] holds. It needs no call of [`Sink::run`].
+    /// A sink for the records for which [`IntegrationRecord::is_inbound_of`] holds. It needs no call of [`Sink::run`].
     pub fn of_inbound(space: SpaceId, node: Arc<dyn LocalNode>) -> Self {
         Self {
             space,

@@ -60,7 +60,7 @@ pub trait LocalNode: fmt::Debug + Send + Sync {
         message: &'a mut InboundMessage,
     ) -> BoxFuture<'a, Result<(), Postponed>>;
 
-    /// As [`Self::publish`], but it drops nothing and makes no dead letter.
+    /// Publishes a message, but drops nothing and makes no dead letter.
     ///
     /// # Errors
     /// The message was not published.
@@ -76,7 +76,7 @@ pub trait LocalNode: fmt::Debug + Send + Sync {
     }
 
     /// Counts and logs an inbound message that the sink itself drops.
-    fn count_dropped(&self, topic: Option<&str>, why: &dyn fmt::Display);
+    fn count_dropped(&self, topic: &str, why: &dyn fmt::Display);
 }
 
 #[derive(Clone)]

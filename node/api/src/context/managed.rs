@@ -155,8 +155,8 @@ pub(crate) fn deferred(state: &Replica, object: &ObjectKey) -> Option<Deferred> 
             commands.in_space("user list", object.space(state.catalog())?),
         ),
         (Deferral::Hold { .. }, _) => (
-            "it keeps the label mainstay-full-queue=hold while its queues are full, since they would drop messages".to_owned(),
-            "let the queues drain, or remove the label by hand to drop them",
+            "it keeps holding publishers while its queues or groups are full, since they would drop messages".to_owned(),
+            "let them drain, or change the label mainstay-full-queue by hand to drop them",
             commands.in_space("client list", space(state.catalog(), object)?),
         ),
         (Deferral::Limit { .. }, _) => {

@@ -99,7 +99,7 @@ pub(super) fn refusal(
         NotPublished::DisksFull => Status::resource_exhausted(Refusal::DiskFull.to_string()),
         NotPublished::RetainedFull => Status::resource_exhausted(Refusal::RetainedFull.to_string()),
         NotPublished::Overloaded => Status::unavailable(
-            "overloaded: a full queue is blocking its publishers, or too many publishes are in progress; try again",
+            "overloaded: a full queue or backlog is holding its publishers, or too many publishes are in progress; try again",
         ),
         NotPublished::Unavailable => {
             Status::unavailable("the cluster has no quorum or this node is not serving; try again")

@@ -317,6 +317,11 @@ pub enum ShardEvent {
         state: Option<(Arc<Group>, Arc<Partition>)>,
         switch: crate::state::data_groups::SwitchRole,
     },
+    /// A group's last member has left it. If the shard has its consumers, they report what was not acknowledged.
+    GroupLeft {
+        spool: crate::state::spools::SpoolId,
+        login: Principal,
+    },
     /// The answer to `WaitForAllNodes`.
     AllNodesReached { id: RequestId },
     /// The log has dropped messages, for the counters of the node.

@@ -24,7 +24,7 @@ pub(crate) enum ReadAccess {
     SuspendedBesideOthers,
 }
 
-/// Exists from the first suspended message of a connection.
+/// A connection has this state from its first suspended message on.
 #[derive(Debug, Default)]
 pub(super) struct Suspension {
     /// The position of a message at which the queue has stopped, and until when. Its content need not be read again meanwhile.

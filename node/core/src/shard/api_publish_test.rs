@@ -255,6 +255,6 @@ fn a_bridge_drops_a_denied_message_only_if_the_newest_catalog_denies_it() {
     };
     let events = |name| format!("$devices/{}/events", id(name));
     assert!(matches!(action(&events("dev")), InboundAction::Wait(_)));
-    assert_eq!(action(&events("nobody")), InboundAction::Drop);
-    assert_eq!(action(&events("alien")), InboundAction::Drop);
+    assert_eq!(action(&events("nobody")), InboundAction::Reject);
+    assert_eq!(action(&events("alien")), InboundAction::Reject);
 }

@@ -114,7 +114,7 @@ impl Counters {
         }
     }
 
-    /// As [`Self::skipped`], for messages from a queue or group.
+    /// Counts skipped messages of a queue or group, which are discards unless they have expired.
     #[inline]
     pub(super) fn skipped_stored(&mut self, skipped: SkippedCounts, login: &Principal) {
         if skipped != SkippedCounts::default() {

@@ -13,7 +13,7 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InboundAction {
     /// Another attempt would fail too. The message becomes a dead letter, unless its device is disabled.
-    Drop,
+    Reject,
     /// Submit it again now: the submission was changed.
     Resubmit,
     /// Submit it again after a pause. The text gives cause and remedy.
@@ -43,7 +43,7 @@ impl Submission {
     /// `catalog`: the newest that the node has applied.
     pub fn handle_refusal(&mut self, error: ApiPublishError, catalog: &Catalog) -> InboundAction {
         match error {
-            ApiPublishError::BadTopic | ApiPublishError::TooLarge => InboundAction::Drop,
+            ApiPublishError::BadTopic | ApiPublishError::TooLarge => InboundAction::Reject,
             ApiPublishError::Denied => self.handle_denied(catalog),
             ApiPublishError::RetainedFull => match (self.is_retain_optional(), &mut self.bridged) {
                 (true, Some(bridged)) => {
@@ -51,7 +51,7 @@ impl Submission {
                     (bridged.retain, bridged.is_spooled) = (false, true);
                     InboundAction::Resubmit
                 }
-                _ => InboundAction::Drop,
+                _ => InboundAction::Reject,
             },
             ApiPublishError::Unavailable => {
                 InboundAction::Wait("the node does not serve; see `mainstay cluster status`")
@@ -92,6 +92,6 @@ impl Submission {
             // The shard decided before an edit that has been applied since.
             return InboundAction::Wait("a change of the registry or broker is being applied");
         }
-        InboundAction::Drop
+        InboundAction::Reject
     }
 }

@@ -393,6 +393,7 @@ impl Shard {
                 state,
                 switch,
             } => self.handle_consume(partition, state, switch),
+            ShardEvent::GroupLeft { spool, login } => self.report_left_group(spool, login),
             ShardEvent::StreamChanged {
                 spool,
                 state,

@@ -14,7 +14,7 @@ const NAMED_RECEIVERS: usize = 16;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Discard {
     pub reason: DropReason,
-    /// For an integration, the login of its registry or broker. `None` stands for all receivers that are not named.
+    /// An integration has the login of its registry or broker. `None` stands for all receivers that are not named.
     pub login: Option<Principal>,
     /// `None` for the queue of a session.
     pub spool: Option<SpoolId>,

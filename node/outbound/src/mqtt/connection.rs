@@ -254,7 +254,7 @@ impl Connection {
         self.take_publish().map(|(skipped, _)| skipped)
     }
 
-    /// As [`Self::skip_publish`], with the bytes of the packet that have arrived. Only a packet that is too large can lack some.
+    /// Skips a PUBLISH, and returns its bytes that have arrived. Only a packet that is too large can lack some.
     pub fn take_publish(&mut self) -> Option<(SkippedPublish, &[u8])> {
         let input = &self.input[self.consumed..];
         let first = input

@@ -1,4 +1,4 @@
-//! The metric of the time that is left until a backlog holds its publishers. Every node writes it anew for each scrape.
+//! The metric of the time that is left until a backlog holds its publishers. Every node writes it for each scrape.
 
 use std::{collections::BTreeSet, fmt::Write};
 

@@ -70,7 +70,7 @@ impl LocalNode for Inbound {
             while let Err(error) = self.publisher.submit(submission.clone()).await {
                 let action = submission.handle_refusal(error, self.control.state().catalog());
                 match action {
-                    InboundAction::Drop => return Err(Unpublished::Refused(error)),
+                    InboundAction::Reject => return Err(Unpublished::Refused(error)),
                     // A dead letter can be replayed, while a lost retain flag would go unnoticed.
                     InboundAction::Resubmit if self.integration.settings.target.republishes() => {
                         return Err(Unpublished::Refused(error));
@@ -88,7 +88,7 @@ impl LocalNode for Inbound {
         })
     }
 
-    fn count_dropped(&self, topic: Option<&str>, error: &dyn fmt::Display) {
+    fn count_dropped(&self, topic: &str, error: &dyn fmt::Display) {
         metrics::count_inbound(false);
         if let Some(left_out) = logging::client_line() {
             let integration = self.integration.id;
@@ -103,7 +103,7 @@ impl Inbound {
         let topic = message.topic.as_str();
         let publisher = Submission::publisher_of(self.integration.space, topic);
         if !self.keeps_dead_letters_of(publisher) {
-            self.count_dropped(Some(topic), &error);
+            self.count_dropped(topic, &error);
             return Ok(());
         }
         let device = publisher.actor.device();

@@ -131,7 +131,7 @@ impl<'a> Inbox<'a> {
             None if self.takes_qos_0(&topic) => None,
             None => {
                 let why = "QoS 0 messages arrive faster than they can be published";
-                return self.node.count_dropped(Some(&topic), &why);
+                return self.node.count_dropped(&topic, &why);
             }
         };
         let waiting = Waiting {
@@ -340,9 +340,8 @@ mod tests {
             })
         }
 
-        fn count_dropped(&self, topic: Option<&str>, _: &dyn fmt::Display) {
-            let dropped = &mut self.0.lock().unwrap().dropped;
-            dropped.extend(topic.map(str::to_owned));
+        fn count_dropped(&self, topic: &str, _: &dyn fmt::Display) {
+            self.0.lock().unwrap().dropped.push(topic.to_owned());
         }
     }
 

@@ -184,7 +184,11 @@ impl<'a> Link<'a> {
             }
             Packet::Publish(publish) => match self.topics.local_topic(publish.topic) {
                 Some(topic) => self.inbox.push(topic, publish),
-                None => self.inbox.discard(publish.packet_id),
+                None => {
+                    let why = "it is of an inbound filter that the bridge no longer has";
+                    self.node.count_dropped(publish.topic, &why);
+                    self.inbox.discard(publish.packet_id);
+                }
             },
             Packet::Puback(id) => self.handle_puback(*id, None),
             Packet::NegativeAck(ack) if ack.kind == Kind::Puback => {

@@ -11,7 +11,8 @@ pub(super) fn lines(messages: &[Message], is_influxdb: bool) -> Result<Bytes, Un
     Unsendable::find(messages, |message| -> Result<(), &str> {
         let payload = json::payload(&message.record());
         let text = line(&payload)?;
-        if is_influxdb && matches!(text.trim_ascii_start(), [] | [b'#', ..]) {
+        let mut visible = text.iter().filter(|byte| **byte > b' ');
+        if is_influxdb && matches!(visible.next(), None | Some(b'#')) {
             return Err(
                 "the payload is blank or a comment, which InfluxDB would confirm and not store",
             );

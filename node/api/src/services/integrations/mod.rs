@@ -95,6 +95,11 @@ impl IntegrationHandler {
     ) -> Result<TestIntegrationResponse, Status> {
         let (_, integration) = self.find(caller, Action::Change, id).await?;
         changes::check_references(caller, &integration)?;
+        if integration.lacks_connection() {
+            return Err(Status::failed_precondition(
+                "integration_id: the database of this export has no stream connection; add one with `integration connection set`",
+            ));
+        }
         let _permit = self.tests.try_acquire().map_err(|_| {
             Status::resource_exhausted(format!(
                 "this node is already running {CONCURRENT_TESTS} tests; try again"

@@ -95,7 +95,12 @@ pub(super) async fn read(
             .protocol(spool)
             .unwrap_or_default()
             .to_owned(),
-        stall: stalls::text(state, &cluster.stalls(), spool),
+        stall: match stalls::text(state, &cluster.stalls(), spool) {
+            text if text.is_empty() && integration.lacks_connection() => {
+                "waiting for a stream connection for its database".to_owned()
+            }
+            text => text,
+        },
         replay: replay_status::describe(state, spool),
     })
 }

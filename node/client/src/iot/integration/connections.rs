@@ -27,7 +27,7 @@ pub enum Connections {
     Set(Box<SetConnection>),
     /// List the connections of the folder.
     List(Limit),
-    /// Delete a connection, stop its exports and drop their backlogs.
+    /// Delete a connection. Its exports keep their backlogs and go on collecting.
     Delete {
         /// Database of the connection.
         #[arg(long)]

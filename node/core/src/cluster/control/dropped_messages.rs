@@ -12,7 +12,7 @@ use crate::{
 /// The drops of the entries that are being applied.
 #[derive(Debug, Default)]
 pub(super) struct DroppedMessages {
-    /// In the order of [`DropReason::ALL`].
+    /// The counts are in the order of [`DropReason::ALL`].
     copies: [u64; DropReason::ALL.len()],
     pub(super) discards: Discards,
 }

@@ -9,6 +9,7 @@ use crate::{
     cluster::{
         control::{
             Control, ControlBug, FenceCause, LinkState, Output, Renewal,
+            consumer_assignments::consumer_shard,
             node_state::NodeState,
             read_indexes::ReadRound,
             reply_target::ReplyTarget,
@@ -568,6 +569,11 @@ impl Control {
                 discard,
                 copies,
             } if *incarnation == own => running.dropped_messages.discards.add(**discard, *copies),
+            Effect::GroupLeft { spool, login } => {
+                let (spool, login) = (*spool, *login);
+                let shard = consumer_shard(&context, spool);
+                context.send_to_shard(shard, ShardEvent::GroupLeft { spool, login });
+            }
             Effect::GroupChanged(spool) | Effect::IntegrationChanged(spool) => {
                 running.spools.handle_changed(*spool);
                 running.handle_routes_changed(index);

@@ -265,7 +265,7 @@ impl Shard {
         if groups == GroupMatch::None {
             return Ok(());
         }
-        // Before the credit, so that a held fleet does not queue for it in front of other tenants.
+        // The hold precedes the credit, so that a held fleet does not queue for it in front of other tenants.
         if groups.holds(qos) && self.holds_client(now, slot, topic) {
             self.hold_publisher(now, slot);
             return Err(PacketOutcome::Stop);

@@ -186,6 +186,13 @@ impl Consumer {
         is_changed
     }
 
+    /// The records of the backlog for which no acknowledgement has arrived, committed or not.
+    pub(super) fn unacknowledged(&self) -> u64 {
+        let committing: usize = self.members.iter().map(|member| member.committing).sum();
+        let acknowledged = (self.done.len() + committing) as u64;
+        self.reader.partition.pending().saturating_sub(acknowledged)
+    }
+
     pub(super) fn set_switch(&mut self, switch: SwitchRole) {
         if switch == self.switch {
             return;

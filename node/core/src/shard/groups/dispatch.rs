@@ -6,6 +6,8 @@ use bytes::Bytes;
 
 use crate::{
     cluster::{link::Message, shard_messages::ControlRequest},
+    ids::Principal,
+    protocol::reason::DropReason,
     shard::{
         Shard,
         groups::{
@@ -15,8 +17,9 @@ use crate::{
     },
     state::{
         data_groups::SwitchRole,
+        discards::Discard,
         groups::Group,
-        spools::{ChunkInfo, Partition, PartitionId},
+        spools::{ChunkInfo, Partition, PartitionId, SpoolId},
     },
     time::Moment,
 };
@@ -79,6 +82,17 @@ impl Shard {
                 consumer.check_nodes(|member| self.cluster.runs(member.node, member.incarnation));
         }
         self.groups.due.insert(id);
+    }
+
+    pub(in crate::shard) fn report_left_group(&mut self, spool: SpoolId, login: Principal) {
+        let later = self.groups.consumers.range(spool.partition()..);
+        let own = later.take_while(|(id, _)| id.spool == spool);
+        let discard = Discard {
+            spool: Some(spool),
+            ..Discard::of_login(DropReason::SessionEnded, login)
+        };
+        let lost = own.map(|(_, consumer)| consumer.unacknowledged()).sum();
+        self.counters.discards.add(discard, lost);
     }
 
     /// A consumer that was assigned before its node served has sent nothing, and no further record may come to wake it.

@@ -82,7 +82,7 @@ impl Shard {
         }
     }
 
-    /// Called when a pause begins.
+    /// A pause that begins may close a cycle, which only the waiting acknowledgements can open.
     pub(in crate::shard) fn confirm_acks_in_cycle(&mut self, slot: u32) {
         if self.lets_acks_pass(slot) {
             self.confirm_acks(slot, u64::MAX);
@@ -109,7 +109,7 @@ impl Shard {
         self.connections.get(slot).is_some_and(is_held) && !self.lets_acks_pass(slot)
     }
 
-    /// Called before a pause ends.
+    /// A held member gets a whole timeout again when its pause ends.
     pub(in crate::shard) fn restart_ack_timeout(&mut self, now: Moment, slot: u32) {
         if self.suspends_ack_timeout(slot)
             && let Some(membership) = self.groups.memberships.get_mut(&slot)

@@ -332,7 +332,7 @@ impl Groups {
         self.kept.set(spool, until);
     }
 
-    /// As [`Self::keep`], with the deadline that the next [`Self::start_expiry`] gives it.
+    /// Keeps a group until the deadline that the next [`Self::start_expiry`] gives it.
     pub(crate) fn keep_from_next_step(&mut self, spool: SpoolId) {
         self.keep(spool, NOT_BEGUN);
     }
@@ -360,7 +360,7 @@ impl Groups {
         }
     }
 
-    /// Follows [`Self::disconnect_member`] if the member has sent DISCONNECT.
+    /// Records that a disconnected member has sent DISCONNECT.
     pub(crate) fn note_disconnect(&mut self, spool: SpoolId, key: &SessionKey) {
         if let Some(group) = self.groups.get_mut(&spool).map(Arc::make_mut)
             && let Some((key, _)) = group.members.get_key_value(key)

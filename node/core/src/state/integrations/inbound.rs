@@ -1,6 +1,6 @@
 //! The dead letter of a message that a bridge has fetched and cannot publish.
 //!
-//! Its provenance names its own integration as the bridge. No other record of that integration has this, since a message never
+//! The record's provenance names its own integration as the bridge. No other record of that integration has this, since a message never
 //! leaves by the bridge that it came in by. A node of release 0.6 would send such a record to the remote, so they exist only from
 //! feature level 11 on.
 

@@ -51,7 +51,7 @@ pub enum Record {
     /// From feature level 8, as the next one.
     Protocol(SpoolId, Arc<str>),
     Filtered(SpoolId, u64),
-    /// From feature level 11.
+    /// This record needs feature level 11.
     SkippedRows(SpoolId, u64),
 }
 

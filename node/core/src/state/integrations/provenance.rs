@@ -42,7 +42,7 @@ impl Provenance {
         Self::new(OF_APPLY, count.wrapping_add(stream.0.0 << 32))
     }
 
-    /// Of the dead letter of a message that this bridge has fetched.
+    /// The provenance of the dead letter of a message that this bridge has fetched.
     pub(super) fn of_inbound(bridge: SpoolId, count: u64) -> Self {
         Self {
             bridge: Some(bridge),

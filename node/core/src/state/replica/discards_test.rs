@@ -365,7 +365,8 @@ fn a_client_that_invents_groups_replaces_its_oldest_and_they_expire_in_batches()
 
 #[test]
 fn a_queue_that_ends_is_reported_unless_an_operator_deleted_it() {
-    let ends: [(fn(&mut Cluster), u64); 3] = [
+    type End = fn(&mut Cluster);
+    let ends: [(End, u64); 3] = [
         (Cluster::expire, 3),
         (|cluster| _ = cluster.connect(clean()), 3),
         (Cluster::delete_session, 0),

@@ -179,6 +179,12 @@ pub enum Effect {
         discard: Box<Discard>,
         copies: u64,
     },
+    /// The last member has left a group with a backlog that its acknowledgements may yet cover. Only the consumer knows of those, so
+    /// it reports the rest.
+    GroupLeft {
+        spool: SpoolId,
+        login: Principal,
+    },
     /// A group was created or has ended, or its members or its consumer changed.
     GroupChanged(SpoolId),
     /// An integration was created, changed or deleted.

@@ -371,6 +371,76 @@ fn deleting_a_space_deletes_its_integrations_and_no_others() {
 }
 
 #[test]
+fn finalization_switches_to_holding_unless_a_backlog_is_full_or_has_its_own_limit() {
+    let mut scenario = Scenario::new();
+    let limits = SpoolLimits {
+        spool_bytes: LIMIT,
+        ..SpoolLimits::default()
+    };
+    scenario.run(Command::LimitSpools {
+        node: NodeId(1),
+        limits,
+    });
+    scenario.limited(AtLimit::DropOldest);
+    let (behind, full, rejected) = (
+        scenario.plain("behind"),
+        scenario.plain("full"),
+        scenario.plain("rejected"),
+    );
+    scenario.append(behind, 12);
+    scenario.append(full, 20);
+    scenario.append(rejected.dead_letters(), 20);
+    scenario.add_export("database", "");
+    scenario
+        .log
+        .raise_to(scenario.node, FeatureLevel::RELEASE_0_7);
+
+    let holds = |name| scenario.get(name).unwrap().settings.at_limit == AtLimit::HoldPublishers;
+    assert_eq!(
+        ["behind", "hook", "full", "rejected", "export"].map(holds),
+        [true, false, false, false, false]
+    );
+    assert!(scenario.get("export").unwrap().lacks_connection());
+    assert!(scenario.log.replica.held_spools().is_empty());
+}
+
+#[test]
+fn the_time_left_follows_the_average_rate_of_all_backlogs_under_a_limit() {
+    let mut scenario = Scenario::new();
+    let limits = SpoolLimits {
+        spool_bytes: LIMIT,
+        space_bytes: LIMIT,
+        cluster_bytes: LIMIT,
+    };
+    scenario.run(Command::LimitSpools {
+        node: NodeId(1),
+        limits,
+    });
+    let [one, other] = ["one", "other"].map(|name| {
+        scenario.create(IntegrationSettings {
+            at_limit: AtLimit::HoldPublishers,
+            ..integration_settings(name, "t/#")
+        })
+    });
+    let dropping = scenario.plain("dropping");
+    let seconds_left = |scenario: &Scenario, age: u64| {
+        let (replica, oldest) = (&scenario.log.replica, block(1, CHUNK).time);
+        let forecasts = replica.forecasts(ClusterTime(oldest.0 + age * 1_000));
+        assert!(!forecasts.contains_key(&dropping));
+        forecasts[&one].time_left.map(|left| left.as_secs())
+    };
+    scenario.append(one, 4);
+    assert_eq!(seconds_left(&scenario, 1), None);
+    assert_eq!(seconds_left(&scenario, 100), Some(300));
+    scenario.append(other, 4);
+    assert_eq!(seconds_left(&scenario, 100), Some(100));
+    scenario.append(dropping, 4);
+    assert_eq!(seconds_left(&scenario, 100), Some(50));
+    scenario.append(one, 9);
+    assert_eq!(seconds_left(&scenario, 100), Some(0));
+}
+
+#[test]
 fn an_export_queues_nothing_until_its_folder_has_a_connection_for_its_database() {
     let mut scenario = Scenario::new();
     scenario.add_export("database", "");

@@ -72,13 +72,14 @@ proptest! {
     }
 
     #[test]
-    fn an_export_has_an_integration_exactly_while_it_has_a_connection(plan in plan()) {
+    fn an_export_has_an_integration_unless_it_lacks_a_connection_below_level_11(plan in plan()) {
         let mut replica = Replica::default();
         for (index, entry) in (1..).zip(PlanResult::of(&plan).log.entries) {
             replica.apply(Index(index), &entry);
             let has_export = replica.catalog().get(&id("registry")).is_some_and(|registry| !registry.exports.is_empty());
             let has_connection = replica.integrations().connections().next().is_some();
-            prop_assert_eq!(replica.integrations().get(&id("export")).is_some(), has_export && has_connection);
+            let collects = has_connection || replica.level() >= FeatureLevel::RELEASE_0_7;
+            prop_assert_eq!(replica.integrations().get(&id("export")).is_some(), has_export && collects);
         }
     }
 

@@ -30,8 +30,8 @@ const DEFAULT_PERCENT: u8 = 1;
 /// … and the most that it comes to: a large disk that is shared with others must not be full with much room left.
 const DEFAULT_PART: ByteCount = ByteCount::mib(1024);
 
-/// The share of spools on a disk without room, up to a sixteenth of that disk. A consumer that keeps up needs some, and one full
-/// disk must not stop a cluster whose majority has room.
+/// The share of spools on a full disk, up to a sixteenth of that disk. A consumer that keeps up needs some, and one full
+/// disk must not stop a cluster whose majority has space.
 const LEAST_SPOOL_SHARE: ByteCount = ByteCount::mib(64);
 
 /// How much of the data folder's disk stays free; the larger of the two counts.

@@ -44,7 +44,7 @@ pub(super) struct ShardTotals {
     pub(super) received_bytes: AtomicU64,
     pub(super) sent_bytes: AtomicU64,
     pub(super) dropped: [AtomicU64; DropReason::ALL.len()],
-    /// Since the last sample. The shard locks it only in a round that has a discard.
+    /// The discards since the last sample. The shard locks them only in a round that has a discard.
     discards: Mutex<Discards>,
 }
 
@@ -69,7 +69,7 @@ struct Sample {
     refused_logins: u64,
     totals: Totals,
     dropped: [u64; DropReason::ALL.len()],
-    /// Since the sample before.
+    /// The discards since the sample before.
     discards: Discards,
 }
 

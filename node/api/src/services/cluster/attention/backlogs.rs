@@ -30,6 +30,9 @@ use crate::{
     services::clients::scope::Scope,
 };
 
+/// A backlog's rate so far says little about a later time.
+const HORIZON: Duration = Duration::from_secs(90 * 24 * 3_600);
+
 #[derive(Clone, Copy)]
 struct Backlogs<'a> {
     state: &'a Replica,
@@ -159,12 +162,12 @@ impl Backlogs<'_> {
             }
             (None, None) => {
                 let forecast = self.forecasts.get(&spool).filter(|one| one.is_urgent())?;
-                let (severity, kind) = match forecast.is_full() {
-                    true => (Severity::Error, "backlog_full"),
-                    false => (Severity::Warning, "backlog_filling"),
+                let kind = match forecast.is_full() {
+                    true => "backlog_full",
+                    false => "backlog_filling",
                 };
                 let remedy = self.growth_remedy(spool, forecast);
-                (severity, kind, remedy.cause.clone(), remedy)
+                (Severity::Warning, kind, remedy.cause.clone(), remedy)
             }
         };
         let description = match self.pending(spool) {
@@ -175,7 +178,12 @@ impl Backlogs<'_> {
                 counted(count, "message")
             ),
         };
-        let outlook = match self.forecasts.get(&spool).and_then(|one| one.time_left) {
+        let time_left = self.forecasts.get(&spool).and_then(|one| one.time_left);
+        let severity = match time_left {
+            Some(Duration::ZERO) => Severity::Error,
+            _ => severity,
+        };
+        let outlook = match time_left.filter(|left| *left < HORIZON) {
             Some(Duration::ZERO) => ". Its backlog is full, and holds its publishers".to_owned(),
             Some(left) => format!(
                 ". If none is consumed, its backlog is full in about {}, and then holds its publishers",
@@ -231,7 +239,10 @@ impl Backlogs<'_> {
             Some(self.pending(integration.spool.dead_letters())).filter(|count| *count > 0)?;
         let filtered = self.state.integrations().filtered(integration.spool);
         let (severity, what) = match status.delivered + filtered {
-            0 => (Severity::Error, "has delivered nothing, and has"),
+            // A bridge that only fetches has nothing to deliver.
+            0 if !integration.settings.filters.is_empty() || integration.settings.takes_events => {
+                (Severity::Error, "has delivered nothing, and has")
+            }
             _ => (Severity::Warning, "has"),
         };
         let forecast = self.forecasts.get(&integration.spool.dead_letters());

@@ -21,7 +21,7 @@ impl Replica {
         })
     }
 
-    /// Runs when the level is raised. The stored settings do not say whether dropping was chosen, but an own limit suggests it.
+    /// Switches the stored objects when the level is raised. Their settings do not say whether dropping was chosen, but an own limit suggests it.
     pub(super) fn begin_holding(&mut self, step: &mut CommandContext<'_>) {
         let holding = |state: &Self, object, settings: &IntegrationSettings| {
             let is_default =
@@ -56,7 +56,7 @@ impl Replica {
         }
     }
 
-    /// Follows an edit of the catalog. An operator who reserves a full group wants it to stop dropping.
+    /// A group that an edit has reserved holds even if it is full, since its operator wants it to stop dropping.
     pub(super) fn hold_newly_reserved(
         &mut self,
         step: &mut CommandContext<'_>,

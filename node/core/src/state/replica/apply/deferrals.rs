@@ -302,7 +302,11 @@ impl Replica {
             (Deferral::Role, _) => NextStep::Cancel,
             (Deferral::Hold { has_label }, _) => match object.resource(&self.catalog) {
                 None => NextStep::Cancel,
-                Some(one) if one.space().is_some_and(|space| self.needs_hold(space)) => {
+                Some(one)
+                    if one
+                        .space()
+                        .is_some_and(|space| self.needs_hold(space, has_label)) =>
+                {
                     NextStep::Wait
                 }
                 Some(one) => NextStep::Finish(end_hold(one, has_label)),

@@ -200,20 +200,28 @@ impl Replica {
         present.is_some_and(|one| one.settings == *settings)
     }
 
-    /// Keeps `mainstay-full-queue=hold` in the new settings of a registry or broker that needs it.
+    /// Keeps the present `mainstay-full-queue`, or its absence, in the new settings of a registry or broker that needs to hold.
     fn keep_hold(&self, id: &ResourceId, settings: &mut Settings) -> Option<Deferral> {
         let space = self.catalog.get(id)?.space()?;
         let wanted = settings.labels.get(FULL_QUEUE_LABEL);
-        if wanted.is_some_and(|value| &**value == HOLD_PUBLISHERS) || !self.needs_hold(space) {
+        let has_label = wanted.is_some();
+        if wanted.is_some_and(|value| &**value == HOLD_PUBLISHERS)
+            || !self.needs_hold(space, has_label)
+        {
             return None;
         }
-        let (name, value) = (FULL_QUEUE_LABEL.into(), HOLD_PUBLISHERS.into());
-        let has_label = settings.labels.insert(name, value).is_some();
+        match self.catalog.holds_publishers(&space) {
+            true => settings
+                .labels
+                .insert(FULL_QUEUE_LABEL.into(), HOLD_PUBLISHERS.into()),
+            false => settings.labels.remove(FULL_QUEUE_LABEL),
+        };
         Some(Deferral::Hold { has_label })
     }
 
-    /// The size of the messages that wait in front of a queue is unknown, so one that is half full counts.
-    pub(super) fn needs_hold(&self, space: SpaceId) -> bool {
+    /// The size of the messages that wait in front of a queue is unknown, so one that is half full counts. `has_label` says that the
+    /// file chooses `drop`, which also applies to reserved groups.
+    pub(super) fn needs_hold(&self, space: SpaceId, has_label: bool) -> bool {
         let sessions = &self.persistent_sessions;
         let is_half_full = |number| {
             let queue = sessions.queue(number).filter(|queue| queue.messages > 0);
@@ -222,10 +230,11 @@ impl Replica {
                     || !sessions.has_room(number, queue.bytes, 1)
             })
         };
-        let mut groups = self.groups.of_space(&space);
-        self.catalog.holds_publishers(&space)
-            && (groups.any(|(spool, _)| self.is_held(spool))
-                || (sessions.sessions_of(space, None, usize::MAX).into_iter()).any(is_half_full))
+        let holds_all = self.catalog.holds_publishers(&space);
+        let is_holding = |(spool, _)| self.is_held(spool) && self.holds_when_full(spool);
+        (holds_all || has_label) && self.groups.of_space(&space).any(is_holding)
+            || holds_all
+                && (sessions.sessions_of(space, None, usize::MAX).into_iter()).any(is_half_full)
     }
 }
 

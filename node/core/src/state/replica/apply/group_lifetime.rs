@@ -29,7 +29,7 @@ pub(super) enum EndCause {
     Lockout,
     /// An operator deleted the session or its login.
     Deletion,
-    /// For example a failure, a timeout, a drain, a takeover or an expiry.
+    /// Any other cause, such as a failure, a timeout, a drain, a takeover or an expiry.
     Other,
 }
 
@@ -71,11 +71,10 @@ impl Replica {
         step: &mut CommandContext<'_>,
         login: Principal,
     ) -> bool {
-        let is_unreserved = |spool: &SpoolId| {
-            let group = self.groups.get(*spool);
-            group.is_some_and(|group| !group.is_reserved(&self.catalog))
-        };
-        let oldest = self.groups.left_by(login).find(is_unreserved);
+        let oldest = self
+            .groups
+            .left_by(login)
+            .find(|spool| !self.counts_as_reserved(*spool));
         if let Some(spool) = oldest {
             self.give_up_group(step, spool);
         }
@@ -168,16 +167,16 @@ impl Replica {
                     ..Discard::of_login(DropReason::SessionEnded, key.principal)
                 };
                 step.report_discard(discard, lost);
+            } else if cause == EndCause::Client && lost > 0 {
+                let login = key.principal;
+                step.effects.push(Effect::GroupLeft { spool, login });
             }
             self.discard_backlog(step, spool);
         }
     }
 
     fn outlasts_last_member(&self, spool: SpoolId, cause: EndCause) -> bool {
-        let is_reserved = self
-            .groups
-            .get(spool)
-            .is_some_and(|group| group.is_reserved(&self.catalog));
+        let is_reserved = self.counts_as_reserved(spool);
         // A data group may have stored messages since its last report.
         let may_have_backlog = || self.is_partitioned(spool) || self.backlog(spool).messages > 0;
         match cause {
@@ -189,13 +188,20 @@ impl Replica {
         }
     }
 
-    /// As [`Self::stop_keeping`], where no operator has asked for it.
+    /// Ends a kept group and reports its backlog, since no operator has asked for that.
     fn give_up_group(&mut self, step: &mut CommandContext<'_>, spool: SpoolId) {
         if self.is_memberless(spool) {
             let discard = self.discard_of_spool(DropReason::SessionEnded, spool);
             step.report_discard(discard, self.backlog(spool).messages);
         }
         self.stop_keeping(step, spool);
+    }
+
+    /// A group that has lost its reservation counts until it is empty, since the rule may be mistyped.
+    fn counts_as_reserved(&self, spool: SpoolId) -> bool {
+        let group = self.groups.get(spool);
+        self.groups.holding().contains(&spool)
+            || group.is_some_and(|group| group.is_reserved(&self.catalog))
     }
 
     fn is_memberless(&self, spool: SpoolId) -> bool {

@@ -20,7 +20,7 @@ use crate::{
 };
 
 impl Replica {
-    /// For a restored state that no node runs yet. An integration that is already paused keeps its own reason.
+    /// Pauses the integrations of a restored state that no node runs yet. An integration that is already paused keeps its own reason.
     pub fn pause_integrations(&mut self) {
         for (integration, _) in self.integrations.clone().iter() {
             if !integration.is_paused {

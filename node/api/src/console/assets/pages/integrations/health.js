@@ -37,9 +37,6 @@ export function findings(integration, space, status) {
   const lastError = [code(status.lastError), " (first seen ", ago(status.lastErrorAt), ")"];
   const liveView = link(withQuery("#/topics", { space: space.id, tab: "live" }), "live messages");
   const problems = [
-    integration.export &&
-      !integration.target?.kafka &&
-      finding("warning", "Its database has no stream connection.", "Messages wait in the backlog until you add one."),
     status.deadLettersFull && finding("error", "The dead letters are full.", "Nothing is sent until you replay or delete some."),
     status.state === "RUNNING" && status.stall && finding("error", "It makes no progress.", withCode(`It is ${status.stall}.`)),
     isRetrying && !status.deadLettersFull && finding("error", "The target fails, and messages wait in the backlog.", lastError),
