@@ -467,8 +467,8 @@ pub struct Limits {
     /// value among the nodes applies. Default: three quarters of the disk's share.
     #[schemars(range(min = LEAST_SPOOL))]
     pub spool_bytes: Option<u64>,
-    /// Maximum total size of the spools in one space; enforced like `limits.spool_bytes`. Default: the disk's share, which is half
-    /// of what the smallest disk can spare.
+    /// Maximum total size of the spools in one space; enforced like `limits.spool_bytes`. Default: the disk's share, which is two
+    /// fifths of what the smallest disk can spare.
     #[schemars(range(min = LEAST_SPOOL))]
     pub space_spool_bytes: Option<u64>,
     /// Maximum total size of all spools, which every node stores on its disk; enforced like `limits.spool_bytes`. Default: the disk's

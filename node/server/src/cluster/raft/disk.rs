@@ -96,14 +96,15 @@ impl Found {
         ByteCount(self.room.free.0.saturating_sub(self.next_snapshot.0))
     }
 
-    /// What the spools of each of the node's logs may take, in whole MiB. `stored` are the bytes of the spool files of each.
+    /// What the spools of one space may take in each of the node's logs, in whole MiB. `stored` are the bytes of each log's spool files.
     ///
-    /// Spools get half of what they and the free space have together. A node that catches up by a snapshot keeps its old files
-    /// while it fetches the new ones, a recovery may have to copy them, and wills are stored up to twice a limit.
+    /// The limit of all spaces is a quarter higher, which is half of what spools and the free space have together. A node that catches
+    /// up by a snapshot keeps its old files while it fetches the new ones, a recovery may have to copy them, and wills are stored up
+    /// to twice a limit.
     pub(super) fn spool_share(&self, mark: ByteCount, stored: &[u64]) -> u64 {
         let room = (self.left().0 + stored.iter().sum::<u64>()).saturating_sub(mark.0);
         let least = LEAST_SPOOL_SHARE.0.min(self.room.total.0 / 16);
-        let share = (room / 2).max(least) / stored.len().max(1) as u64;
+        let share = (room / 5 * 2).max(least) / stored.len().max(1) as u64;
         (share >> 20).max(1) << 20
     }
 }
@@ -298,9 +299,9 @@ mod tests {
             let stored = Vec::from_iter(stored.iter().map(|mib| mib << 20));
             found.spool_share(ByteCount::mib(900), &stored) >> 20
         };
-        assert_eq!(share(9_000, &[0]), 4_000);
-        assert_eq!(share(5_000, &[4_000]), 4_000);
-        assert_eq!(share(5_000, &[1_000, 3_000]), 2_000, "with a data group");
+        assert_eq!(share(9_000, &[0]), 3_200);
+        assert_eq!(share(5_000, &[4_000]), 3_200);
+        assert_eq!(share(5_000, &[1_000, 3_000]), 1_600, "with a data group");
         assert_eq!(share(0, &[0]), 64);
     }
 
