@@ -4,12 +4,13 @@
 
 import tomllib
 
-from check_data import Subject
+from check_data import Subject, happens
 from check_format3 import V1, call
 from check_format5 import Json
 
 # 0.7.0: a restore pauses the integrations without this flag.
 RESTORE_FLAG = "--pause-integrations=false"
+HOLDING_LEVEL = 11
 
 
 def forget_slash_warning(third: Json) -> None:
@@ -18,6 +19,16 @@ def forget_slash_warning(third: Json) -> None:
         for item in view["items"].values():
             if "warnings" in item:
                 item["warnings"] = [text for text in item["warnings"] if not text.startswith("it admits names with /")] or None
+
+
+def expect_holding(cluster: Subject, third: Json) -> None:
+    """0.7.0: finalization switches integrations and connections to holding, except those whose file sets a limit."""
+    if not happens("the upgrade is finalized", lambda: cluster.status().get("feature_level", 0) >= HOLDING_LEVEL, 30):
+        raise RuntimeError("the upgrade is not finalized")
+    for view in third["views"]:
+        for item in view["items"].values():
+            if "delivery" in item and item.get("name") != "limited":
+                item["delivery"]["fullBacklog"] = "HOLD_PUBLISHERS"
 
 
 def allow_literal_names(cluster: Subject, third: Json) -> None:
