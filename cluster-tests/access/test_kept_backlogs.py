@@ -116,11 +116,30 @@ def test_status_counts_exactly_what_the_last_worker_of_a_group_leaves_behind(clu
         assert discarded() - before == len(jobs) - processed
 
 
+@pytest.mark.long
+def test_status_reports_a_backlog_that_a_data_group_has_only_just_stored():
+    def is_partitioned():
+        statuses = [api.get("/mainstay/v1/cluster") for api in cluster.apis]
+        return not any(int(one.get("repartitioningSpools", 0)) for one in statuses)
+
+    with Cluster(6, data_groups=2) as cluster, Space(cluster, labels={"mainstay-spools": "partitioned"}) as space:
+        for count in (10, 20, 30):
+            worker = busy_worker(space, space.own)
+            until("the group is partitioned", is_partitioned, WAIT, 0.1)
+            worker.receive(len(publish(space, "jobs/a", 10)))
+            worker.disconnect(WAIT)
+            until(lambda: losses(space, "session_ended"), lambda n=count: f"{n} " in losses(space, "session_ended"), 10, 0.2)
+
+
 def test_a_reserved_group_keeps_its_backlog_if_its_worker_restarts_while_the_rule_is_mistyped(cluster):
     with Space(cluster) as space:
         login = space.user("worker", *rules("allow read jobs/#", "allow join workers"))
-        worker, jobs = busy_worker(space, login), publish(space, "jobs/a", 20)
+        worker = busy_worker(space, login)
         space.cli("user", "update", "worker", *rules("allow read jobs/#", "allow join wokers"))
+        (first,) = worker.receive(len(publish(space, "jobs/first", 1)))
+        worker.send(packets.answer(packets.PUBACK, first.packet_id))
+        until("the group is empty", lambda: not any(int(group.get("backlog_messages", 0)) for group in groups(space)), WAIT, 0.1)
+        jobs = publish(space, "jobs/a", 20)
         worker.disconnect(WAIT)
         expect_backlog(space, login, jobs)
 

@@ -38,6 +38,8 @@ pub struct Groups {
     kept: Deadlines<SpoolId>,
     /// The groups that hold publishers because they are reserved, or were; see `apply/default_hold.rs`.
     holding: OrdSet<SpoolId>,
+    /// The groups that were ever in `holding`.
+    once_reserved: OrdSet<SpoolId>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -86,6 +88,7 @@ pub enum Record {
     /// The login of the last member of a kept group.
     LastLogin(SpoolId, Principal),
     Holds(SpoolId),
+    WasReserved(SpoolId),
 }
 
 impl Groups {
@@ -164,9 +167,16 @@ impl Groups {
 
     pub(in crate::state) fn set_holding(&mut self, spool: SpoolId, holds: bool) {
         match holds {
-            true => self.holding.insert(spool),
-            false => self.holding.remove(&spool),
-        };
+            true => {
+                self.holding.insert(spool);
+                self.once_reserved.insert(spool);
+            }
+            false => _ = self.holding.remove(&spool),
+        }
+    }
+
+    pub(in crate::state) fn was_reserved(&self, spool: SpoolId) -> bool {
+        self.once_reserved.contains(&spool)
     }
 
     /// The group that a session has joined by this filter.
@@ -447,6 +457,7 @@ impl Groups {
         self.set_consumer(spool, None);
         self.set_last_login(spool, None);
         self.holding.remove(&spool);
+        self.once_reserved.remove(&spool);
         self.groups.remove(&spool);
         true
     }
@@ -480,11 +491,10 @@ impl Groups {
                 disconnected.map(move |key| Record::Disconnected(spool, Arc::clone(key)));
             let last_login = group.last_login.map(|one| Record::LastLogin(spool, one));
             let details = limits.chain(disconnected).chain(last_login);
-            let details = details.chain(
-                self.holding
-                    .contains(&spool)
-                    .then_some(Record::Holds(spool)),
-            );
+            let details = details.chain(match self.holding.contains(&spool) {
+                true => Some(Record::Holds(spool)),
+                false => (self.was_reserved(spool)).then_some(Record::WasReserved(spool)),
+            });
             std::iter::once(head).chain(members).chain(details)
         });
         groups.chain(
@@ -545,6 +555,10 @@ impl Groups {
             Record::Holds(spool) => {
                 self.get(spool).ok_or("only a group holds publishers")?;
                 self.set_holding(spool, true);
+            }
+            Record::WasReserved(spool) => {
+                self.get(spool).ok_or("only a group is reserved")?;
+                self.once_reserved.insert(spool);
             }
             Record::LastLogin(spool, login) => {
                 let group = self.get(spool).filter(|group| group.members.is_empty());

@@ -159,6 +159,8 @@ impl Replica {
             .and_then(|member| member.connection)
             .filter(|_| cause == EndCause::Client)
             .map_or(0, |connection| connection.window.into());
+        // A data group may have stored messages since its last report.
+        let is_partitioned = self.level >= FeatureLevel::RELEASE_0_7 && self.is_partitioned(spool);
         if self.groups.remove_member(spool, key) {
             let lost = self.backlog(spool).messages;
             if cause != EndCause::Deletion && lost > in_flight {
@@ -167,7 +169,7 @@ impl Replica {
                     ..Discard::of_login(DropReason::SessionEnded, key.principal)
                 };
                 step.report_discard(discard, lost);
-            } else if cause == EndCause::Client && lost > 0 {
+            } else if cause == EndCause::Client && (lost > 0 || is_partitioned) {
                 let login = key.principal;
                 step.effects.push(Effect::GroupLeft { spool, login });
             }
@@ -197,10 +199,10 @@ impl Replica {
         self.stop_keeping(step, spool);
     }
 
-    /// A group that has lost its reservation counts until it is empty, since the rule may be mistyped.
+    /// A group that has lost its reservation still counts, since the rule may be mistyped.
     fn counts_as_reserved(&self, spool: SpoolId) -> bool {
         let group = self.groups.get(spool);
-        self.groups.holding().contains(&spool)
+        self.groups.was_reserved(spool)
             || group.is_some_and(|group| group.is_reserved(&self.catalog))
     }
 
