@@ -6,7 +6,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     ids::SpaceId,
-    state::{replica::Replica, spools::SpoolId},
+    state::{
+        replica::Replica,
+        spools::{SpoolId, SpoolLimits},
+    },
     time::ClusterTime,
 };
 
@@ -31,8 +34,8 @@ pub struct Forecast {
 struct Growth {
     bytes: u64,
     per_second: f64,
-    /// The bytes of the backlogs that drop.
-    dropping: u64,
+    /// The bytes of the backlogs that drop, and their number.
+    dropping: (u64, u64),
 }
 
 impl Forecast {
@@ -53,7 +56,8 @@ impl Growth {
     /// The spools that still take messages beyond a shared limit have a further quarter of it. Backlogs that drop give up their
     /// space only while they are the largest.
     fn seconds_until_shared(self, limit: u64) -> f64 {
-        let left = limit - self.dropping.min(limit / 2);
+        let (bytes, count) = self.dropping;
+        let left = limit.saturating_sub(bytes).max(limit / (count + 1));
         match self.bytes > left {
             true => self.seconds_until(left.saturating_add(limit / 4)),
             false => self.seconds_until(left),
@@ -97,14 +101,17 @@ impl Replica {
                     let sum = shared.entry((log, scope)).or_default();
                     match holds {
                         true => sum.bytes += bytes,
-                        false => sum.dropping += bytes,
+                        false => {
+                            sum.dropping.0 += bytes;
+                            sum.dropping.1 += u64::from(bytes > 0);
+                        }
                     }
                     sum.per_second += per_second;
                 }
                 let own = Growth {
                     bytes,
                     per_second,
-                    dropping: 0,
+                    dropping: (0, 0),
                 };
                 growing.extend(age.map(|age| (spool, log, own_limit, own, age)));
             }
@@ -117,10 +124,19 @@ impl Replica {
                 Some(_) => self.spools.limits(),
                 None => self.spools.enforced_limits(),
             };
+            let until_shared = |scope, limit: u64| {
+                let seconds = shared[&(log, scope)].seconds_until_shared(limit);
+                match spool.is_of_dead_letters() {
+                    true => {
+                        seconds.max(own.seconds_until(limit / SpoolLimits::SPARED_DEAD_LETTERS))
+                    }
+                    false => seconds,
+                }
+            };
             let seconds = own
                 .seconds_until(limits.spool_bytes.min(own_limit.unwrap_or(u64::MAX)))
-                .min(shared[&(log, Some(forecast.space))].seconds_until_shared(limits.space_bytes))
-                .min(shared[&(log, None)].seconds_until_shared(limits.cluster_bytes));
+                .min(until_shared(Some(forecast.space), limits.space_bytes))
+                .min(until_shared(None, limits.cluster_bytes));
             let left = Duration::from_secs((seconds as u64).max(1));
             forecast.time_left = forecast.time_left.into_iter().chain([left]).min();
             forecast.is_behind |= age >= BEHIND_AFTER || age >= left / 3;

@@ -53,6 +53,10 @@ impl SpoolId {
         self.0.0 & Self::INTEGRATION != 0
     }
 
+    pub(crate) fn is_of_dead_letters(self) -> bool {
+        self.is_of_integration() && !self.is_of_stream() && self != self.backlog()
+    }
+
     /// The second spool of the integration that has this backlog.
     #[must_use]
     pub fn dead_letters(self) -> Self {

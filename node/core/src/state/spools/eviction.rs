@@ -107,6 +107,12 @@ impl Spools {
             .chain(in_cluster)
             .find_map(|(scope, limit)| {
                 let all = self.backlogs(scope, owners);
+                // Small backlogs pay only if it is those that drop which exceed the further quarter, and not those that hold.
+                let is_small = scope.is_none() && !self.exceeds_cluster_limit(id, limits);
+                let dropping = all.iter().filter(|one| !one.holds).map(|one| one.bytes);
+                if is_small && dropping.sum::<u64>() <= limit / 4 {
+                    return None;
+                }
                 let (own, largest) = (
                     all.iter().find(|one| one.id == id)?,
                     largest(&all, |_| true)?,
@@ -133,8 +139,9 @@ impl Spools {
                 if all.iter().map(|one| one.bytes).sum::<u64>() <= limit.saturating_add(limit / 4) {
                     return None;
                 }
-                let can_pay =
-                    |one: &Backlog| one.id == id || !one.holds && self.is_full(one.id, limits);
+                let can_pay = |one: &Backlog| {
+                    one.id == id || !one.holds && (is_small || self.is_full(one.id, limits))
+                };
                 self::largest(&all, can_pay).map(|one| one.id)
             })
     }

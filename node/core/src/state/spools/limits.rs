@@ -28,6 +28,8 @@ impl Default for SpoolLimits {
 impl SpoolLimits {
     /// A limit that follows the disks. Needs feature level 11.
     pub const UNSET: u64 = 0;
+    /// Dead letters up to this fraction of a shared limit do not count as full by it.
+    pub(crate) const SPARED_DEAD_LETTERS: u64 = 16;
 
     /// The limits at which a space may take this many bytes. One spool cannot take all of them, so that a single abandoned backlog
     /// does not evict the whole history of its tenant's streams. Likewise, one space leaves room for the others.

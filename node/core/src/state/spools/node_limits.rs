@@ -176,11 +176,14 @@ mod tests {
             time: ClusterTime(0),
         };
         for _ in 0..mib {
-            spools.append_evicting(id, &block, at_limit, &at_limit);
+            spools.append_evicting(id, &block, at_limit, &Owners);
         }
     }
 
-    impl SpoolOwners for AtLimit {
+    /// The spools of integrations hold, and those of groups drop.
+    struct Owners;
+
+    impl SpoolOwners for Owners {
         fn tenant(&self, _: SpoolId, _: &SpaceId) -> Option<FolderId> {
             None
         }
@@ -189,8 +192,8 @@ mod tests {
             SpoolLogin::Space
         }
 
-        fn holds(&self, _: &SpaceId, _: SpoolId) -> bool {
-            *self == Self::HoldPublishers
+        fn holds(&self, _: &SpaceId, spool: SpoolId) -> bool {
+            spool.is_of_integration()
         }
     }
 
@@ -223,6 +226,18 @@ mod tests {
             fill(&mut spools, id, number, 3, AtLimit::DropOldest);
         }
         assert!(spools.sealed_bytes() + spools.open_bytes() <= 101 * MIB);
+    }
+
+    #[test]
+    fn backlogs_that_hold_cost_a_small_backlog_of_another_space_nothing() {
+        let mut spools = with_disks(&[64]);
+        for number in 1..=3 {
+            let id = SpoolId::of_integration(number.into()).partition();
+            fill(&mut spools, id, number, 34, AtLimit::HoldPublishers);
+        }
+        let small = SpoolId(LogPosition(1)).partition();
+        fill(&mut spools, small, 4, 2, AtLimit::DropOldest);
+        assert_eq!(spools.partition(small).unwrap().pending(), 2);
     }
 
     #[test]

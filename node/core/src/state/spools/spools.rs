@@ -298,11 +298,10 @@ impl Spools {
 
     /// A few dead letters pass a shared limit: full ones stop their forwarder, so the backlogs that fill the limit would never drain.
     fn counts_as_above(&self, id: PartitionId, own: &Partition, bytes: u64, limit: u64) -> bool {
-        let spool = id.spool;
         let is_spared = || {
-            let is_dead_letters =
-                spool.is_of_integration() && !spool.is_of_stream() && spool != spool.backlog();
-            is_dead_letters && self.follows_disks() && own.bytes() <= limit / 16
+            id.spool.is_of_dead_letters()
+                && self.follows_disks()
+                && own.bytes() <= limit / SpoolLimits::SPARED_DEAD_LETTERS
         };
         bytes > limit && (bytes / 2 > limit || !is_spared())
     }
