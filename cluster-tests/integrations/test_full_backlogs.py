@@ -82,7 +82,8 @@ def test_an_integration_holds_its_publishers(cluster, broker, hook, response):
     integration = broker.integration(*hook.flags(), "--retry-interval", "100ms")
     with ImpatientDevice(cluster, broker.login, "t", SIZE) as device:
         wait_held(broker, device)
-        assert any(line.startswith(TIME_LEFT) and broker.id in line and line.endswith(" 0") for line in admin.metrics(cluster.nodes[0]))
+        lines = admin.metrics(cluster.nodes[0])
+        assert any(line.startswith(TIME_LEFT) and broker.id in line and line.endswith(" 0") for line in lines)
         hook.behave()
         # A replay stops when the backlog is full.
         until("the dead letters are replayed",
@@ -144,7 +145,8 @@ def test_status_says_how_much_time_is_left(cluster, broker, hook):
 
 
 def test_limits_follow_the_disk_but_never_fall_below_what_is_stored(tmp_path):
-    with small_disk(tmp_path / "dev/n0", 256 * MIB) as disk, Cluster(1, data=tmp_path / "dev") as cluster, Broker(cluster) as broker:
+    data = tmp_path / "dev"
+    with small_disk(data / "n0", 256 * MIB) as disk, Cluster(1, data=data) as cluster, Broker(cluster) as broker:
         path = add_stream(broker)
 
         def stream(field):

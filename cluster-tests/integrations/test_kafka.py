@@ -11,7 +11,6 @@ from servers.kafka import MAX_REQUEST_BYTES, PASSWORD, USERNAME, Kafka
 from servers.redpanda import Redpanda
 from source import Registry, new_api, unique
 from support.client5 import Client5
-from support.polling import until
 
 
 @pytest.fixture(scope="module")

@@ -25,7 +25,14 @@ export async function groupPage(page) {
     render: (parts) => {
       const group = parts.find(({ stall, connectedCount }) => stall || !connectedCount) ?? parts[0];
       patch(status, group && groupBadge(group));
-      if (!group) return card({}, emptyState({ title: "This group does not exist", text: "A group is deleted with its last member, or when it has had none for too long." }));
+      if (!group)
+        return card(
+          {},
+          emptyState({
+            title: "This group does not exist",
+            text: "A group is deleted with its last member, or when it has had none for too long.",
+          }),
+        );
       const split = parts.find((part) => part.split)?.split;
       return [
         split && finding("warning", "Its members do not all share messages.", `It is ${split}.`),

@@ -101,7 +101,11 @@ function settingFields(texts, isStored) {
       attributes: { rows: 2, class: "mono", required: true },
     }),
     limitField("maxAge", AGE, "Such as 30m, 12h or 7d."),
-    limitField("maxBytes", SIZE, "Such as 64MiB or 1GiB; if empty, what the disks can spare. At either limit, the oldest messages are discarded."),
+    limitField(
+      "maxBytes",
+      SIZE,
+      "Such as 64MiB or 1GiB; if empty, what the disks can spare. At either limit, the oldest messages are discarded.",
+    ),
   ];
 }
 
