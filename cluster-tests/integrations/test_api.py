@@ -318,5 +318,6 @@ def test_a_restored_cluster_forwards_nothing_until_its_integrations_are_resumed(
         resumed = json.loads(cluster.local("integration", "resume", "--all", "--json"))
         assert sorted(one["name"] for one in resumed) == sorted(["from-file", running.get("")["name"]])
         running.wait_drained()
-        assert (payloads(webhook), paused.status().state) == ([b"old", b"new"], "PAUSED")
+        # Two clients have published them, so they have no order.
+        assert (sorted(payloads(webhook)), paused.status().state) == ([b"new", b"old"], "PAUSED")
         assert "resume --all" not in cluster.local("status")
