@@ -140,7 +140,7 @@ DELIVERY: Pairs = within(
         "retry_attempts": (5, 6),
         "retry_interval": ("60s", "70s"),
         "backlog_bytes": (2 << 20, 3 << 20),
-        "full_backlog": ("HOLD_PUBLISHERS", "DROP_OLDEST"),
+        "full_backlog": ("DROP_OLDEST", "HOLD_PUBLISHERS"),
     },
 )
 KINDS = [

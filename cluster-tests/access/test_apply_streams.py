@@ -17,6 +17,8 @@ from support.released import released_binary
 from support.spaces import cli, unique
 
 MIB = 1 << 20
+# Stands for a size limit that follows the disk, and so differs between machines.
+BY_DISK = -1
 LARGE = [bytes(100_000)] * 15
 
 
@@ -31,7 +33,8 @@ def streams(cluster: Cluster, space: str) -> dict[str, dict]:
 def history(cluster: Cluster, space: str) -> tuple[str, int, int]:
     """The limits of the stream `history`, and its number of messages."""
     found = streams(cluster, space)["history"]
-    return found["maxAge"], int(found["maxBytes"]), int(found.get("messages", 0))
+    max_bytes = int(found["maxBytes"])
+    return found["maxAge"], BY_DISK if max_bytes > 256 * MIB else max_bytes, int(found.get("messages", 0))
 
 
 def test_a_file_creates_updates_and_prunes_streams(cluster):
@@ -69,7 +72,7 @@ def test_seed_creates_a_stream_and_leaves_an_existing_one(cluster):
     rows = seed(cluster, head + stream(more='max_age = "60s"', kind="registry", topics="$devices/+/events"))
     assert created(rows) == {("registry", name), ("stream", "history")}
     assert not created(seed(cluster, head + stream(kind="registry", topics="#")))
-    assert history(cluster, rows["registry", name]["id"]) == ("60s", 256 * MIB, 0)
+    assert history(cluster, rows["registry", name]["id"]) == ("60s", BY_DISK, 0)
 
 
 @pytest.mark.parametrize(
@@ -123,7 +126,7 @@ def test_lower_limits_wait_and_the_other_keys_apply(cluster):
     plant.publish("t", LARGE)
     smaller = stream(more=f'max_age = "3600s"\nmax_bytes = {MIB}')
     assert "it keeps its max_bytes for now" in plant.apply(smaller)
-    assert history(cluster, plant.id) == ("3600s", 256 * MIB, 15) and len(plant.deferred()) == 1
+    assert history(cluster, plant.id) == ("3600s", BY_DISK, 15) and len(plant.deferred()) == 1
     assert apply(cluster, plant.head + smaller, "--dry-run") == apply(cluster, plant.head + smaller) == []
     assert plant.apply(stream(more=f"max_bytes = {2 * MIB}")) == "" and not plant.deferred()
 
@@ -139,9 +142,9 @@ def test_the_leader_completes_both_once_the_messages_have_expired(cluster):
     plant = Plant(cluster, stream(more='max_age = "16s"') + stream("old", 'max_age = "16s"'))
     plant.publish("t", PAYLOADS)
     plant.apply(stream(more='max_age = "1s"'))
-    assert len(plant.deferred()) == 2 and history(cluster, plant.id) == ("16s", 256 * MIB, 50)
+    assert len(plant.deferred()) == 2 and history(cluster, plant.id) == ("16s", BY_DISK, 50)
     until(lambda: f"nothing is deferred: {plant.deferred()}", lambda: not plant.deferred(), SECONDS, 0.2)
-    assert list(streams(cluster, plant.id)) == ["history"] and history(cluster, plant.id) == ("1s", 256 * MIB, 0)
+    assert list(streams(cluster, plant.id)) == ["history"] and history(cluster, plant.id) == ("1s", BY_DISK, 0)
 
 
 def test_under_steady_traffic_both_end_after_the_old_max_age_as_announced(cluster):
@@ -179,7 +182,7 @@ def test_edits_by_hand_differ_from_a_watched_file_until_it_changes():
         change(cluster, [0], HEAD + stream(more=f"max_bytes = {MIB}") + stream("gone"))
         cluster.kill()
         start_all(cluster)
-        assert list(streams(cluster, BROKER)) == ["gone", "history"] and history(cluster, BROKER) == ("604800s", 256 * MIB, 15)
+        assert list(streams(cluster, BROKER)) == ["gone", "history"] and history(cluster, BROKER) == ("604800s", BY_DISK, 15)
         assert not attention(cluster, "file_difference") and len(attention(cluster, "file_change_deferred")) == 1
         assert "watched file" not in by_hand(cluster, "stream", "update", "history", "--max-bytes", "1MiB")
         assert not attention(cluster, "file_difference") and not attention(cluster, "file_change_deferred")

@@ -180,7 +180,7 @@ def test_the_readme_needs_no_other_program_and_its_tables_show_no_generated_id(m
     created = machine.attempt(integrate.replace("URL", "http://localhost:8000/hook"))
     assert created.stderr.startswith("created the integration hook") and "\nname: hook\n" in created.stdout
     on_terminal = machine.run(f"script -qec {shlex.quote(keep.replace('mainstay', binary()))} /dev/null")
-    assert on_terminal == "created the stream demo, which keeps demo/# for 7d, up to 256.0 MiB\n"
+    assert re.fullmatch(r"created the stream demo, which keeps demo/# for 7d, up to [\d.]+ [GT]iB\n", on_terminal), on_terminal
     empty = machine.attempt(read)
     assert (empty.returncode, empty.stdout) == (0, "") and "the stream demo is empty" in empty.stderr
     machine.run(publish_again.replace("PASSWORD", added.stdout.strip()))

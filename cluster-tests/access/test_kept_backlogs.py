@@ -89,7 +89,7 @@ def test_a_reserved_group_outlasts_a_worker_that_leaves_until_an_operator_delete
         leave(busy_worker(space, login))
         worker = expect_backlog(space, login, [])
         assert "has members" in space.run("group", "delete", GROUP)[2]
-        until("all is acknowledged", lambda: not int(groups(space)[0]["backlog_messages"]), WAIT, 0.1)
+        until("all is acknowledged", lambda: not int(groups(space)[0].get("backlog_messages", 0)), WAIT, 0.1)
         leave(worker)
         until("the member has left", lambda: "none; expires in" in space.run("group", "list")[1], WAIT, 0.1)
         publish(space, "jobs/a", 2)

@@ -69,7 +69,7 @@ KAFKA = LOGIN | {
     "--retry-attempts 6": "retry_attempts",
     "--retry-interval 70s": "retry_interval",
     "--backlog-limit 3MiB": "backlog_bytes",
-    "--full-backlog drop": "full_backlog",
+    "--full-backlog hold": "full_backlog",
 }
 ISSUER = (
     DESCRIPTION
