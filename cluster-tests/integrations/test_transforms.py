@@ -486,7 +486,7 @@ def test_the_batch_size_of_a_plain_webhook_applies_at_once(broker: Broker, hook:
 
 def test_the_transform_and_its_count_survive_a_kill_and_a_restore(hook: Webhook) -> None:
     with Cluster(1, default_timing=True) as cluster, Broker(cluster) as broker:
-        integration = create(broker, "select(.payload > 2)", to(hook))
+        integration = create(broker, "select(.payload > 2)", to(hook), backlogBytes=1 << 20)
         broker.publish("t", [b"0", b"1", b"2", b"3"])
         status, settings = integration.wait_drained(), integration.get("")
         assert (status.filtered, status.delivered) == (3, 1)

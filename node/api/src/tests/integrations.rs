@@ -412,7 +412,7 @@ fn connection(database: &str) -> Json {
 }
 
 #[tokio::test]
-async fn an_export_runs_as_an_integration_while_its_database_has_a_connection() {
+async fn an_export_runs_as_an_integration_whose_target_is_the_connection_of_its_database() {
     let admin = Caller::admin().await;
     let export = Export {
         id: "areeeeeeeeeeeeeeeeee".parse().unwrap(),
@@ -428,7 +428,7 @@ async fn an_export_runs_as_an_integration_while_its_database_has_a_connection() 
         format!("integrations/{}", export.id),
     );
     admin.node.cluster.run(Edit::AddExport { registry, export });
-    refused(admin.get(&path).await, Code::NotFound, &[]);
+    assert_eq!(admin.get(&path).await.unwrap()["target"], json!({}));
 
     let mut with_topic = connection("db");
     with_topic["kafka"]["topic"] = json!("t");
@@ -494,7 +494,7 @@ async fn an_export_runs_as_an_integration_while_its_database_has_a_connection() 
         )
     };
     delete().await.unwrap();
-    refused(admin.get(&path).await, Code::NotFound, &[]);
+    assert_eq!(admin.get(&path).await.unwrap()["target"], json!({}));
     refused(
         delete().await,
         Code::NotFound,
