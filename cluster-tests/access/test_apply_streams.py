@@ -188,6 +188,7 @@ def test_edits_by_hand_differ_from_a_watched_file_until_it_changes():
         assert not attention(cluster, "file_difference") and not attention(cluster, "file_change_deferred")
 
         hook = '[[broker.integration]]\nname = "hook"\nmqtt_topics = ["t"]\ntarget.webhook.url = "http://127.0.0.1:1"\n'
+        hook += 'delivery.full_backlog = "DROP_OLDEST"\n'
         change(cluster, [0], HEAD + stream() + hook)
         client = Mqtt(cluster.nodes[0], "publisher", BROKER, "own")
         for payload in LARGE:
