@@ -135,7 +135,7 @@ fn failure(replay: &StreamReplay, is_start_dropped: bool, integration: &str) -> 
 }
 
 /// Shows the progress on standard error until the replay has ended or is blocked, and its messages have left the backlog or stay there.
-/// Also returns the integration's count of skipped rows at that time.
+/// The result includes the integration's count of skipped rows at that time.
 async fn wait(
     session: &Session<'_>,
     integration_id: &str,
