@@ -169,7 +169,7 @@ impl Simulation {
                 Command::Append { partition, block } if partition.spool == stream.spool => {
                     Some(block.time)
                 }
-                Command::Publish(message) => message.spooled_at.map(|(_, time)| time),
+                Command::Publish(message) => message.spooled_at.as_ref().map(|stamp| stamp.at.1),
                 _ => None,
             });
             let time = times.chain(before.time()).min().unwrap_or_default();

@@ -32,6 +32,15 @@ impl WallTime {
     }
 }
 
+impl Add<Duration> for WallTime {
+    type Output = Self;
+
+    fn add(self, span: Duration) -> Self {
+        let nanos = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
+        Self(self.0.saturating_add_unsigned(nanos))
+    }
+}
+
 impl WallTime {
     /// As RFC 3339 writes it, in UTC, to the millisecond.
     pub fn rfc3339(self) -> String {
@@ -156,6 +165,28 @@ impl Add<Duration> for ClusterTime {
     }
 }
 
+/// The present by both clocks, as the expiry of messages needs it.
+///
+/// The cluster clock is never fast, but stands still during an outage. The wall clock counts an outage, but can be wrong. So the wall
+/// clock judges only messages that may have waited through an outage, and deletes none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MessageTime {
+    pub cluster: ClusterTime,
+    /// The default if it is unknown, or must not be stored yet.
+    pub wall: WallTime,
+    /// Messages that were published up to this time may have waited while this node's estimate of the cluster clock stood still.
+    pub interrupted_until: ClusterTime,
+}
+
+impl From<ClusterTime> for MessageTime {
+    fn from(cluster: ClusterTime) -> Self {
+        Self {
+            cluster,
+            ..Self::default()
+        }
+    }
+}
+
 /// A node's estimate of the cluster clock between its steps, which can be a minute apart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockEstimate {
@@ -164,6 +195,8 @@ pub struct ClockEstimate {
     pub at: Moment,
     /// The estimate stands still from here on: a suspended machine must not count the time that it slept.
     pub until: Moment,
+    /// See [`MessageTime::interrupted_until`].
+    pub interrupted_until: ClusterTime,
 }
 
 impl ClockEstimate {
@@ -171,6 +204,15 @@ impl ClockEstimate {
     pub fn read(self, now: Moment) -> ClusterTime {
         let passed = now.min(self.until).0.saturating_sub(self.at.0);
         ClusterTime(self.time.0.saturating_add(passed))
+    }
+
+    #[inline]
+    pub fn message_time(self, now: Moment, wall: WallTime) -> MessageTime {
+        MessageTime {
+            cluster: self.read(now),
+            wall,
+            interrupted_until: self.interrupted_until,
+        }
     }
 }
 

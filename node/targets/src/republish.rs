@@ -103,6 +103,8 @@ impl Republisher {
                     client_id: record.client_id.to_owned(),
                     username: record.username.to_owned(),
                     is_replayed: record.replay().is_some(),
+                    is_from_site: record.source() != 0,
+                    is_expired: false,
                 })),
                 read_error: None,
             };

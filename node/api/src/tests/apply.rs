@@ -105,6 +105,7 @@ fn add_backlog(node: &TestNode) -> Command {
 fn append(node: &TestNode, spool: SpoolId) -> Command {
     let record = SpoolRecord {
         time: ClusterTime(0),
+        wall: Default::default(),
         key: 1,
         qos: QoS::AtLeastOnce,
         is_retained: false,

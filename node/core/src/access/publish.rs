@@ -3,6 +3,7 @@
 use crate::{
     ids::{Actor, Principal, ResourceId, SpaceId},
     limits::TOPIC_BYTES,
+    protocol::origin::BRIDGE_STATES,
     state::catalog::{COMMANDS, CONFIG, Catalog, EVENTS, STATE},
 };
 
@@ -76,9 +77,6 @@ pub fn publish<'t>(
     }?;
     (permit.topic.len() <= TOPIC_BYTES).then_some(permit)
 }
-
-/// Where a Mosquitto bridge reports whether it is connected, followed by `CLIENT_ID/state`.
-pub(super) const BRIDGE_STATES: &str = "$SYS/broker/connection/";
 
 fn is_reserved(topic: &str) -> bool {
     topic.starts_with('$') && matches!(topic.split('/').next(), Some("$SYS" | "$share"))

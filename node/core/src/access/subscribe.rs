@@ -1,8 +1,9 @@
 //! The right to subscribe: which canonical filters a client may read of the filter that it asked for.
 
 use crate::{
-    access::{intersect::intersect, publish::BRIDGE_STATES},
+    access::intersect::intersect,
     ids::{Actor, Principal, ResourceId, SpaceId},
+    protocol::origin::BRIDGE_STATES,
     protocol::topic::TopicFilter,
     state::catalog::{COMMANDS, CONFIG, Catalog, EVENTS, Permissions, STATE, TopicForm},
 };

@@ -1,7 +1,7 @@
 //! What a message carries from its publisher to its subscribers: the payload, MQTT 5 properties and expiry.
 //!
 //! [`BodyRef`] is a message in transit, with the seconds it has left. [`Body`] is one that waits, with a deadline on the
-//! cluster clock.
+//! cluster clock and another on the wall clock.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     protocol::codec::{Properties, PropertyId},
-    time::ClusterTime,
+    time::{ClusterTime, MessageTime, WallTime},
 };
 
 /// An owned message body. A clone shares the memory.
@@ -26,15 +26,28 @@ pub struct Body {
 pub struct Metadata {
     /// See [`BodyRef::properties`].
     pub properties: Bytes,
+    #[serde(with = "stored_expiry")]
     pub expiry: Option<Expiry>,
 }
 
-/// When a message expires. Stored by the position of its fields.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// When a message expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expiry {
     pub at: ClusterTime,
     /// The publisher's interval. No subscriber gets a longer one, even from a node whose clock estimate is behind.
     pub seconds: u32,
+    /// The deadline by the wall clock of the publisher's node. The default below feature level 11.
+    pub wall: WallTime,
+}
+
+/// What is left of a message's expiry interval.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Remaining {
+    Unlimited,
+    Seconds(u32),
+    /// Only the wall clock calls the message expired. Nobody gets it, but it stays until a later message overtakes it.
+    Withheld,
+    Expired,
 }
 
 /// A borrowed message body.
@@ -50,7 +63,7 @@ pub struct BodyRef<'a> {
 impl Body {
     /// The body as it is sent at `now` [MQTT-3.3.2-6].
     #[inline]
-    pub fn at(&self, now: ClusterTime) -> BodyRef<'_> {
+    pub fn at(&self, now: impl Into<MessageTime>) -> BodyRef<'_> {
         let metadata = self.metadata.as_deref();
         BodyRef {
             payload: &self.payload,
@@ -65,20 +78,36 @@ impl Body {
     }
 
     #[inline]
-    pub fn is_expired(&self, now: ClusterTime) -> bool {
+    pub fn is_expired(&self, now: impl Into<MessageTime>) -> bool {
         self.expiry().is_some_and(|expiry| expiry.is_over(now))
+    }
+
+    /// Whether it had expired before it was published here, so that only streams and integrations get it.
+    #[inline]
+    pub fn is_history(&self) -> bool {
+        self.expiry() == Some(Expiry::BEFORE_ARRIVAL)
+    }
+
+    /// See [`Self::is_history`].
+    pub(crate) fn make_history(&mut self) {
+        let properties = self.metadata.take().map(|known| known.properties.clone());
+        self.metadata = Some(Arc::new(Metadata {
+            properties: properties.unwrap_or_default(),
+            expiry: Some(Expiry::BEFORE_ARRIVAL),
+        }));
     }
 
     /// The same body, expiring no earlier than if it were published at `now`.
     #[must_use]
-    pub(crate) fn published_at(&self, now: ClusterTime) -> Self {
+    pub(crate) fn published_at(&self, now: impl Into<MessageTime>) -> Self {
         let mut body = self.clone();
-        if let Some(before) = self.expiry()
+        if let Some(before) = self.expiry().filter(|_| !self.is_history())
             && let after = Expiry::new(now, before.seconds)
-            && after.at > before.at
+            && let (at, wall) = (after.at.max(before.at), after.wall.max(before.wall))
+            && (at, wall) != (before.at, before.wall)
             && let Some(metadata) = &mut body.metadata
         {
-            Arc::make_mut(metadata).expiry = Some(after);
+            Arc::make_mut(metadata).expiry = Some(Expiry { at, wall, ..before });
         }
         body
     }
@@ -101,25 +130,103 @@ impl From<Bytes> for Body {
 }
 
 impl Expiry {
-    /// An interval of 0 lasts a second, so that connected subscribers get the message by every path.
-    pub fn new(now: ClusterTime, seconds: u32) -> Self {
+    /// No other deadline is below a second.
+    const BEFORE_ARRIVAL: Self = Self {
+        at: ClusterTime(0),
+        seconds: 0,
+        wall: WallTime(0),
+    };
+
+    pub fn new(now: impl Into<MessageTime>, seconds: u32) -> Self {
+        let (now, interval) = (now.into(), Self::interval(seconds));
         Self {
-            at: now + Duration::from_secs(seconds.max(1).into()),
+            at: now.cluster + interval,
             seconds,
+            wall: match now.wall == WallTime::default() {
+                true => now.wall,
+                false => now.wall + interval,
+            },
         }
     }
 
-    pub(crate) fn is_over(self, now: ClusterTime) -> bool {
-        self.at <= now
+    /// An interval of 0 lasts a second, so that connected subscribers get the message by every path.
+    fn interval(seconds: u32) -> Duration {
+        Duration::from_secs(seconds.max(1).into())
+    }
+
+    /// Whether either clock calls it expired.
+    pub(crate) fn is_over(self, now: impl Into<MessageTime>) -> bool {
+        self.left(now.into()).is_zero()
     }
 
     /// Rounded to the nearest second, but 0 only once it is over: some receivers read 0 as "never".
-    pub(crate) fn seconds_left(self, now: ClusterTime) -> u32 {
-        if self.is_over(now) {
+    pub(crate) fn seconds_left(self, now: impl Into<MessageTime>) -> u32 {
+        let left = self.left(now.into());
+        if left.is_zero() {
             return 0;
         }
-        let left = (self.at.since(now) + Duration::from_millis(500)).as_secs();
+        let left = (left + Duration::from_millis(500)).as_secs();
         u32::try_from(left.max(1)).map_or(self.seconds, |left| left.min(self.seconds))
+    }
+
+    pub fn remaining(self, now: MessageTime) -> Remaining {
+        if self.at <= now.cluster {
+            Remaining::Expired
+        } else if self.is_over(now) {
+            Remaining::Withheld
+        } else {
+            Remaining::Seconds(self.seconds_left(now))
+        }
+    }
+
+    fn left(self, now: MessageTime) -> Duration {
+        let left = self.at.since(now.cluster);
+        let was_interrupted = self.at <= now.interrupted_until + Self::interval(self.seconds);
+        match was_interrupted && self.wall != WallTime::default() {
+            true => left.min(self.wall.since(now.wall)),
+            false => left,
+        }
+    }
+}
+
+/// Without a deadline by the wall clock, the stored form is that of an `Option` of the other two fields.
+mod stored_expiry {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::{ClusterTime, Expiry, WallTime};
+
+    #[derive(Serialize, Deserialize)]
+    enum Stored {
+        Never,
+        ByClusterClock(ClusterTime, u32),
+        ByBothClocks(ClusterTime, u32, WallTime),
+    }
+
+    pub(super) fn serialize<S: Serializer>(
+        expiry: &Option<Expiry>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        match *expiry {
+            None => Stored::Never,
+            Some(Expiry {
+                at,
+                seconds,
+                wall: WallTime(0),
+            }) => Stored::ByClusterClock(at, seconds),
+            Some(Expiry { at, seconds, wall }) => Stored::ByBothClocks(at, seconds, wall),
+        }
+        .serialize(serializer)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<Expiry>, D::Error> {
+        let (at, seconds, wall) = match Stored::deserialize(deserializer)? {
+            Stored::Never => return Ok(None),
+            Stored::ByClusterClock(at, seconds) => (at, seconds, WallTime::default()),
+            Stored::ByBothClocks(at, seconds, wall) => (at, seconds, wall),
+        };
+        Ok(Some(Expiry { at, seconds, wall }))
     }
 }
 
@@ -141,7 +248,7 @@ impl<'a> BodyRef<'a> {
 
     /// An owned copy that starts to wait at `now`. `shared` is the payload, if it is in shared memory already.
     #[inline]
-    pub fn to_body(self, now: ClusterTime, shared: Option<&Bytes>) -> Body {
+    pub fn to_body(self, now: impl Into<MessageTime>, shared: Option<&Bytes>) -> Body {
         let has_metadata = !self.properties.is_empty() || self.expiry.is_some();
         Body {
             payload: shared.map_or_else(|| Bytes::copy_from_slice(self.payload), Bytes::clone),

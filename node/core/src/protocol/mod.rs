@@ -8,6 +8,8 @@ pub mod codec;
 
 pub mod body;
 
+pub mod origin;
+
 pub mod login_text;
 
 pub mod stream_position;

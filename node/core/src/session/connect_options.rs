@@ -1,6 +1,9 @@
 //! What a CONNECT negotiates beyond MQTT 3.1.1.
 
-use crate::protocol::codec::{Connect, PropertyId, Version};
+use crate::protocol::{
+    codec::{Connect, PropertyId, Version},
+    origin,
+};
 
 /// The default is a plain client of MQTT 3.1.1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +19,8 @@ pub struct ConnectOptions {
     pub wants_reason_strings: bool,
     /// The client sent an empty identifier, and is told the one it got [MQTT-3.2.2-16].
     pub is_client_id_assigned: bool,
+    /// It is the bridge of another Mainstay; see [`origin`].
+    pub offers_origins: bool,
 }
 
 impl ConnectOptions {
@@ -31,6 +36,7 @@ impl ConnectOptions {
             topic_alias_maximum: short(PropertyId::TopicAliasMaximum).unwrap_or(0),
             wants_reason_strings: number(PropertyId::RequestProblemInformation) != Some(0),
             is_client_id_assigned: connect.version == Version::V5 && connect.client_id.is_empty(),
+            offers_origins: origin::find(connect.properties) == Some(origin::VERSION),
         }
     }
 

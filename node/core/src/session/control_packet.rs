@@ -6,6 +6,7 @@ use crate::{
         self, Connack, ConnackCode, EncodeError, Kind, NegativeAck, PacketId, PropertyId, Reason,
         ReasonCode, SubackCode, Value, Version,
     },
+    protocol::origin,
     session::ConnectOptions,
 };
 
@@ -38,6 +39,7 @@ pub struct Acceptance<'a> {
     pub keep_alive: Option<u16>,
     pub receive_maximum: u16,
     pub maximum_packet_size: u32,
+    pub origins: Option<origin::Response>,
 }
 
 impl ControlPacket<'_> {
@@ -162,7 +164,14 @@ impl Acceptance<'_> {
         out: &mut Vec<u8>,
     ) -> Result<(), EncodeError> {
         let is_expiry_changed = self.session_expiry != client.session_expiry.unwrap_or(0);
+        let origins = self.origins.map(|response| response.to_string());
         let required = [
+            (origins.as_deref()).map(|text| {
+                (
+                    PropertyId::UserProperty,
+                    Value::Pair(origin::PROPERTY, text),
+                )
+            }),
             is_expiry_changed.then(|| PropertyId::SessionExpiry.number(self.session_expiry)),
             client
                 .is_client_id_assigned

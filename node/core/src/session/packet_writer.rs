@@ -9,6 +9,7 @@ use crate::{
     protocol::{
         body::{BodyRef, Expiry},
         codec::{self, EncodedHead, PacketId, PublishHead, PublishProperties, QoS, ReasonCode},
+        topic::TopicName,
     },
     session::{ConnectOptions, ControlPacket, OutBuf, Pool, TopicAliases},
 };
@@ -111,6 +112,8 @@ pub(crate) struct Negotiated {
     pub last_session_expiry: Option<u32>,
     /// What the DISCONNECT says, if more is known than the [`crate::protocol::reason::CloseReason`].
     pub close_reason: Option<Box<(ReasonCode, String)>>,
+    /// Set if the client is a site, whose messages have origins.
+    pub state_topic: Option<TopicName>,
     pub incoming_aliases: TopicAliases,
     outgoing_aliases: TopicAliases,
     /// The CONNACK has left, and the driver has not seen what is in the buffer now.
@@ -143,6 +146,11 @@ impl PacketWriter {
     #[inline]
     pub(crate) fn is_mqtt5(&self) -> bool {
         self.options().is_some_and(ConnectOptions::is_mqtt5)
+    }
+
+    #[inline]
+    pub(crate) fn state_topic(&self) -> Option<&str> {
+        Some(self.negotiated.as_ref()?.state_topic.as_ref()?.as_str())
     }
 
     /// `None` before MQTT 5.

@@ -74,6 +74,7 @@ pub enum PublishRefusal {
     PayloadTooLarge,
     PropertiesTooLarge,
     RetainedFull,
+    MalformedOrigin,
 }
 
 impl PublishRefusal {
@@ -83,6 +84,7 @@ Self::NotAuthorized => ReasonCode::NOT_AUTHORIZED.because("no permission to publ
 Self::TopicTooLong => ReasonCode::TOPIC_NAME_INVALID.because("the topic exceeds 1024 bytes"),
 Self::PayloadTooLarge => ReasonCode::QUOTA_EXCEEDED.because("the payload exceeds the limit (limits.max_payload_bytes)"),
 Self::PropertiesTooLarge => ReasonCode::QUOTA_EXCEEDED.because("the properties exceed 65536 bytes"),
+Self::MalformedOrigin => ReasonCode::PAYLOAD_FORMAT_INVALID.because("the user property mainstay-origin is malformed"),
 Self::RetainedFull => ReasonCode::QUOTA_EXCEEDED.because("retained message limit reached (limits.space_retained_topics, limits.space_retained_bytes)"),
 }
     }

@@ -155,13 +155,23 @@ impl Shard {
                 Err(ApiPublishError::Denied)
             }
             Some(permit) => {
-                let by_log = permit.is_retained(submission.retains()) && !submission.is_history();
+                let is_retained =
+                    permit.is_retained(submission.retains()) && !submission.is_history();
+                // Links would deliver an expired message to subscribers.
+                let by_log = is_retained || submission.is_expired();
+                let path = if is_retained {
+                    DeliveryPath::Retain
+                } else {
+                    DeliveryPath::Log
+                };
                 let sent = match attempt.1 {
                     Stage::InBatch {
                         by_log: Some(others),
                         ..
                     } if others != by_log => Err(ApiPublishError::Overloaded),
-                    _ if by_log => self.submit_by_log(now, attempt, submission, permit.topic()),
+                    _ if by_log => {
+                        self.submit_by_log(now, attempt, submission, (permit.topic(), path))
+                    }
                     _ => self.submit_by_links(now, attempt, submission, permit.topic()),
                 };
                 sent.map(|()| by_log)
@@ -197,7 +207,7 @@ impl Shard {
         now: Moment,
         (number, stage): (u64, Stage),
         submission: &Submission,
-        topic: &str,
+        (topic, path): (&str, DeliveryPath),
     ) -> Result<(), ApiPublishError> {
         let groups = self
             .cluster
@@ -205,7 +215,7 @@ impl Shard {
         if groups.holds(qos(submission)) {
             return Err(ApiPublishError::Overloaded);
         }
-        let message = self.logged_publish(now, submission, topic, DeliveryPath::Retain)?;
+        let message = self.logged_publish(now, submission, topic, path)?;
         if stage == Stage::Check {
             self.charge_submission(now, stage, submission)?;
         }
@@ -301,13 +311,16 @@ impl Shard {
         topic: &str,
         path: DeliveryPath,
     ) -> Result<LoggedPublish, ApiPublishError> {
+        let time = self.cluster.message_time(now);
+        let mut body = submission.body().to_body(time, Some(&submission.payload));
+        if submission.is_expired() {
+            body.make_history();
+        }
         Ok(LoggedPublish {
             space: submission.principal.space,
             publisher: Publisher::Api(submission.principal),
             topic: TopicName::new(topic).map_err(|_| ApiPublishError::BadTopic)?,
-            body: submission
-                .body()
-                .to_body(self.cluster.clock.read(now), Some(&submission.payload)),
+            body,
             qos: qos(submission),
             path,
             packet_id: None,
@@ -332,7 +345,9 @@ impl Shard {
             has_spools: groups != GroupMatch::None,
             bridge: submission.bridge(),
             key: submission.origin().key(),
-            must_retain: message.path == DeliveryPath::Retain && !submission.is_retain_optional(),
+            must_retain: message.path == DeliveryPath::Retain
+                && !submission.is_retain_optional()
+                && !submission.is_expired(),
             message,
         });
     }

@@ -14,7 +14,7 @@ use crate::{
     ids::{Incarnation, LogPosition, NodeSet, NodeSlot, ShardId, ShardSet, SpaceId},
     protocol::codec::QoS,
     state::{catalog::Catalog, replica::FeatureLevel, spools::SpoolId},
-    time::{ClockEstimate, Moment, WallClock},
+    time::{ClockEstimate, MessageTime, Moment, WallClock, WallTime},
 };
 
 /// The other shards of this node, and the other nodes, that a message goes to.
@@ -116,6 +116,16 @@ impl ClusterView {
             congested: NodeSet::default(),
             known: LogPosition::default(),
         }
+    }
+
+    /// Earlier releases cannot read a stored wall clock, so it is unknown below feature level 11.
+    #[inline]
+    pub(super) fn message_time(&self, now: Moment) -> MessageTime {
+        let wall = match self.has_level_11() {
+            true => self.wall_clock.read(now),
+            false => WallTime::default(),
+        };
+        self.clock.message_time(now, wall)
     }
 
     /// Whether anything may leave the node: it has a lease.

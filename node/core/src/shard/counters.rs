@@ -37,6 +37,8 @@ pub struct Counters {
     pub denied_subscribe: u64,
     /// Filters refused to clients with as many subscriptions as they may have.
     pub beyond_subscriptions: u64,
+    /// Messages of sites whose time was too far ahead, and was replaced by their arrival.
+    pub future_origins: u64,
     /// Messages of groups that a departed member left unacknowledged.
     pub redelivered: u64,
     /// Messages that had to wait for a quota, in the order of [`Scope::ALL`].

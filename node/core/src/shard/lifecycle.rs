@@ -158,7 +158,10 @@ impl Shard {
         why: CloseReason,
         publishes_will: bool,
     ) {
-        let of = self.connections.reference(slot);
+        let (of, publishes_will) = (
+            self.connections.reference(slot),
+            publishes_will || self.is_site(slot),
+        );
         let Some(connection) = self.connections.get_mut(slot) else {
             return;
         };

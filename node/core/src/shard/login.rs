@@ -146,7 +146,18 @@ impl Shard {
         self.counters.connections += 1;
         self.counters.packet_in((Kind::Connect as u8) << 4);
 
-        let will = login.will.and_then(|will| {
+        let site_will = options
+            .offers_origins
+            .then(|| self.site_will(&key, login.credential))
+            .flatten();
+        let site_will =
+            site_will.and_then(|will| self.check_will(conn.slot, &key.principal, &will).ok());
+        if let (Some(will), Some(connection)) = (&site_will, self.connections.get_mut(conn.slot))
+            && let Some(mqtt5) = connection.outbound.writer.mqtt5()
+        {
+            mqtt5.state_topic = Some(will.topic.clone());
+        }
+        let will = login.will.filter(|_| site_will.is_none()).and_then(|will| {
             self.check_will(conn.slot, &key.principal, &will)
                 .map_err(|why| {
                     self.counters.denied_publish += 1;
@@ -163,7 +174,7 @@ impl Shard {
             key,
             conn,
             credential: login.credential,
-            will,
+            will: site_will.or(will),
             session,
         };
         let peer = ClientPeer {
@@ -285,6 +296,7 @@ impl Shard {
 
     /// Accepts a client that has its session; `session_present`: the session was there before [MQTT-3.2.2-2].
     pub(super) fn start_serving_client(&mut self, now: Moment, slot: u32, session_present: bool) {
+        let origins = self.origin_response(now, slot);
         let Some(connection) = self.connections.get_mut(slot) else {
             return;
         };
@@ -300,6 +312,7 @@ impl Shard {
             keep_alive: mqtt5.and_then(|mqtt5| mqtt5.keep_alive),
             receive_maximum: self.settings.limits.max_inbound_inflight,
             maximum_packet_size: u32::try_from(max_packet).unwrap_or(u32::MAX),
+            origins,
         };
         self.outbox.notes.push(ClientActivity::Connected { slot });
         self.send_packet(now, slot, &ControlPacket::Accepted(&acceptance));

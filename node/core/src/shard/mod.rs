@@ -56,6 +56,7 @@ mod schedule;
 mod send_to_receivers;
 mod serving;
 mod settings;
+mod sites;
 mod slab;
 mod slot_queue;
 mod stalled_clients;

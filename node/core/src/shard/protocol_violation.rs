@@ -42,6 +42,8 @@ pub enum ProtocolViolation {
     ReceiveMaximum(u16),
     #[error("a Session Expiry Interval in DISCONNECT after 0 in CONNECT")]
     LateSessionExpiry,
+    #[error("a malformed user property mainstay-origin")]
+    MalformedOrigin,
     #[error("No Local on a shared subscription")]
     SharedNoLocal,
 }
@@ -60,6 +62,7 @@ impl ProtocolViolation {
             Self::ReceiveMaximum(_) => "MQTT 5, section 4.9",
             Self::LateSessionExpiry => "MQTT 5, section 3.14.2.2.2",
             Self::SharedNoLocal => "MQTT 5, section 3.8.3.1",
+            Self::MalformedOrigin => "protocol of Mainstay's bridges",
         }
     }
 
@@ -70,6 +73,7 @@ impl ProtocolViolation {
             Self::Topic(topic::Error::TooLong { .. }) => ReasonCode::TOPIC_NAME_INVALID,
             Self::Topic(_) => ReasonCode::MALFORMED_PACKET,
             Self::Payload { .. } | Self::Properties { .. } => ReasonCode::QUOTA_EXCEEDED,
+            Self::MalformedOrigin => ReasonCode::PAYLOAD_FORMAT_INVALID,
             Self::TopicAliasRange(_) => ReasonCode::TOPIC_ALIAS_INVALID,
             Self::ReceiveMaximum(_) => ReasonCode::RECEIVE_MAXIMUM_EXCEEDED,
             Self::SecondConnect

@@ -17,13 +17,14 @@ use crate::{
     protocol::{
         body::BodyRef,
         codec::{PacketId, PropertyId, Publish, QoS},
+        origin::{self, MessageKind, SiteOrigin},
         reason::{CloseReason, DropReason},
         topic::{self, TopicName},
     },
     session::{ControlPacket, MessageContent, PublishRefusal, PublishWait, Reply},
     shard::{
         ClientActivity, ProtocolViolation, Shard,
-        appends::PublishSource,
+        appends::{Origin, PublishSource},
         cluster_view::{GroupMatch, RemoteReceivers},
         confirmations::Requester,
         connection::{Connection, Flag, ReadPause},
@@ -47,6 +48,7 @@ struct IncomingPublish<'a> {
     qos: QoS,
     retain: bool,
     packet_id: Option<PacketId>,
+    site: Option<&'a SiteOrigin>,
 }
 
 impl<'a> IncomingPublish<'a> {
@@ -58,7 +60,14 @@ impl<'a> IncomingPublish<'a> {
             qos: packet.qos,
             retain: packet.retain,
             packet_id: packet.packet_id,
+            site: None,
         }
+    }
+
+    #[inline]
+    fn is_expired(&self) -> bool {
+        self.site
+            .is_some_and(|site| site.kind == MessageKind::Expired)
     }
 
     #[inline]
@@ -130,7 +139,9 @@ impl Shard {
         slot: u32,
         packet: &Publish<'_>,
     ) -> PacketOutcome {
-        if packet.properties.has_any(BodyRef::NOT_FORWARDED) {
+        if packet.properties.has_any(BodyRef::NOT_FORWARDED)
+            || packet.properties.has_any(PropertyId::UserProperty.bit()) && self.is_site(slot)
+        {
             return self.publish_resolved(now, slot, packet);
         }
         let body = BodyRef {
@@ -153,9 +164,42 @@ impl Shard {
         };
         let topic = aliased.as_deref().unwrap_or(packet.topic);
         let mut scratch = std::mem::take(&mut self.last_publish.properties);
-        let body = BodyRef::new(packet.payload, packet.properties, &mut scratch);
-        let outcome = self.publish_message(now, slot, &IncomingPublish::new(packet, topic, body));
+        let dated = self
+            .is_site(slot)
+            .then(|| packet.properties.split_last(origin::PROPERTY))
+            .flatten();
+        let properties = dated.map_or(packet.properties, |(others, _)| others);
+        let body = BodyRef::new(packet.payload, properties, &mut scratch);
+        let publish = IncomingPublish::new(packet, topic, body);
+        let outcome = match dated {
+            None => self.publish_message(now, slot, &publish),
+            Some((_, origin)) => self.publish_from_site(now, slot, publish, origin),
+        };
         self.last_publish.properties = scratch;
+        outcome
+    }
+
+    fn publish_from_site(
+        &mut self,
+        now: Moment,
+        slot: u32,
+        publish: IncomingPublish<'_>,
+        origin: &str,
+    ) -> PacketOutcome {
+        // The bridge reconnects, and learns that its rules have changed.
+        if !self.may_date_messages(slot) {
+            return PacketOutcome::Close(CloseReason::AuthRevoked);
+        }
+        let Some((origin, is_future)) = self.read_origin(now, slot, origin) else {
+            self.note_publish(now, slot, publish.body.bytes());
+            return match self.refuse_by_code(now, slot, &publish, PublishRefusal::MalformedOrigin) {
+                true => PacketOutcome::Done,
+                false => self.refuse(slot, ProtocolViolation::MalformedOrigin),
+            };
+        };
+        let site = Some(&origin);
+        let outcome = self.publish_message(now, slot, &IncomingPublish { site, ..publish });
+        self.counters.future_origins += u64::from(is_future && outcome == PacketOutcome::Done);
         outcome
     }
 
@@ -229,8 +273,9 @@ impl Shard {
                         publish,
                         DeliveryPath::Retain,
                     )
-                } else if publish.qos == QoS::ExactlyOnce && is_persistent {
-                    // The client may repeat it to another node, which learns from the log that it was published.
+                } else if publish.qos == QoS::ExactlyOnce && is_persistent || publish.is_expired() {
+                    // The client may repeat QoS 2 to another node, which learns from the log that it was published. Links would deliver
+                    // an expired message to subscribers.
                     self.publish_with_log_delivery(now, slot, &permit, publish, DeliveryPath::Log)
                 } else {
                     self.publish_with_direct_delivery(now, slot, &permit, publish)
@@ -535,7 +580,10 @@ impl Shard {
             },
             payload: None,
             publisher,
-            origin: super::appends::Origin::default(),
+            origin: Origin {
+                site: publish.site,
+                ..Origin::default()
+            },
             requester: Requester::Publish(self.connections.reference(slot), number),
             receivers,
             same_topic: last.is_some_and(|last| last.version == self.subscriptions.version()),
@@ -615,11 +663,15 @@ impl Shard {
             connection.paths.get_or_insert_default().tail = tail;
         }
         let number = connection.unanswered.next_number();
+        let mut body = publish.body.to_body(self.cluster.message_time(now), None);
+        if publish.is_expired() {
+            body.make_history();
+        }
         let message = LoggedPublish {
             space: connection.key.principal.space,
             publisher: Publisher::Session(connection.epoch),
             topic,
-            body: publish.body.to_body(self.cluster.clock.read(now), None),
+            body,
             qos: publish.qos,
             path,
             packet_id: publish
@@ -628,7 +680,12 @@ impl Shard {
             spooled_at: None,
         };
         let id = self.requests.add(PendingRequest::Publish(of, number));
-        self.send_by_log(now, id, (PublishSource::Connection(slot), groups), message);
+        self.send_by_log(
+            now,
+            id,
+            (PublishSource::Connection(slot, publish.site), groups),
+            message,
+        );
         self.answer_in_order(
             now,
             slot,

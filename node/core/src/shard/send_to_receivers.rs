@@ -10,6 +10,7 @@ use crate::{
     },
     protocol::{
         codec::QoS,
+        origin::SiteOrigin,
         reason::DropReason,
         topic::{self, TopicName},
     },
@@ -22,7 +23,7 @@ use crate::{
         delivery::LocalDelivery,
         pending_requests::PendingRequest,
     },
-    state::replica::{DeliveryPath, LoggedPublish, Publisher},
+    state::replica::{DeliveryPath, LoggedPublish, Publisher, SpoolStamp},
     time::Moment,
 };
 
@@ -141,7 +142,9 @@ impl Shard {
             ..
         } = publish.message;
         let source = match (publish.requester, publish.publisher) {
-            (Requester::Publish(of, _), _) => PublishSource::Connection(of.slot),
+            (Requester::Publish(of, _), _) => {
+                PublishSource::Connection(of.slot, publish.origin.site)
+            }
             (_, Publisher::Api(principal)) => PublishSource::Api(principal.actor, publish.origin),
             _ => PublishSource::Node,
         };
@@ -170,7 +173,7 @@ impl Shard {
         // The others were admitted. A bridge's must reach its spools even if it cannot be retained, and none of them could wait for
         // earlier appends to a data group.
         let is_for_apply = || match source {
-            PublishSource::Connection(_) => true,
+            PublishSource::Connection(..) => true,
             PublishSource::Api(_, origin) => {
                 origin.bridge.is_none()
                     && origin.original.is_none()
@@ -179,10 +182,11 @@ impl Shard {
             PublishSource::Node => false,
         };
         if groups != GroupMatch::None && self.cluster.has_level_10() && is_for_apply() {
-            message.spooled_at = Some((
-                self.cluster.wall_clock.read(now),
-                self.cluster.clock.read(now),
-            ));
+            let site = match source {
+                PublishSource::Connection(_, site) => site,
+                _ => None,
+            };
+            message.spooled_at = Some(self.spool_stamp(now, site));
             self.flush_appends();
         } else if groups != GroupMatch::None {
             let shared = GroupPublish {
@@ -216,10 +220,7 @@ impl Shard {
         let message = &publish.message;
         let spooled_at = publish.is_spooled_by_apply.then(|| {
             self.flush_appends();
-            (
-                self.cluster.wall_clock.read(now),
-                self.cluster.clock.read(now),
-            )
+            self.spool_stamp(now, publish.origin.site)
         });
         let message = LoggedPublish {
             space: message.space,
@@ -227,7 +228,7 @@ impl Shard {
             topic,
             body: message
                 .body
-                .to_body(self.cluster.clock.read(now), publish.payload),
+                .to_body(self.cluster.message_time(now), publish.payload),
             qos: message.qos,
             path: DeliveryPath::Links(message.as_of),
             packet_id: None,
@@ -237,6 +238,16 @@ impl Shard {
         self.confirmations.expect_log(key, id);
         self.spend_credit(&message);
         self.publish_after_others(id, message);
+    }
+
+    fn spool_stamp(&self, now: Moment, site: Option<&SiteOrigin>) -> SpoolStamp {
+        SpoolStamp {
+            at: (
+                self.cluster.wall_clock.read(now),
+                self.cluster.clock.read(now),
+            ),
+            site: site.cloned().map(Box::new),
+        }
     }
 
     /// Sends a message to the log that other receivers have already. One without a connection was admitted before.

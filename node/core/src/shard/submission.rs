@@ -65,6 +65,7 @@ impl Submission {
                 .bridged
                 .as_ref()
                 .and_then(|bridged| bridged.original.as_deref()),
+            site: None,
         }
     }
 
@@ -75,6 +76,10 @@ impl Submission {
     /// Whether it must not replace the value of a permanent topic: it is a replayed result that does not ask to be retained.
     pub(super) fn is_history(&self) -> bool {
         !self.retains() && self.origin().original.is_some_and(|one| one.is_replayed)
+    }
+
+    pub(super) fn is_expired(&self) -> bool {
+        self.origin().original.is_some_and(|one| one.is_expired)
     }
 
     pub(super) fn is_spooled(&self) -> bool {

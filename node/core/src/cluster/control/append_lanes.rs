@@ -362,7 +362,9 @@ pub(super) fn data_groups_of<'a>(
             let client = context
                 .incarnation()
                 .and_then(|own| state.owned_session(own, epoch));
-            let client_id = client.map_or("", |client| &client.client_id.0);
+            let of_site = message.site().map(|site| &site.client_id);
+            let client_id = of_site.or(client.map(|client| &client.client_id));
+            let client_id = client_id.map_or("", |id| &id.0);
             let actor = client.map(|client| client.principal.actor);
             (
                 SpoolRecord::key_of(topic, client_id),

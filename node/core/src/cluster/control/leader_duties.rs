@@ -263,6 +263,7 @@ impl LeaderDuties {
                 time,
                 at: context.now,
                 until: context.now + lasts,
+                interrupted_until: ClusterTime::default(),
             };
             self.estimate = Some(estimate);
             context.send_to_all_shards(&ShardEvent::Clock(estimate));

@@ -39,7 +39,10 @@ pub(super) fn of(command: &Command) -> usize {
             Command::AddInterest { filter, .. } | Command::RemoveInterest { filter, .. } => {
                 filter.as_str().len()
             }
-            Command::Publish(message) => message.topic.as_str().len() + message.body.bytes(),
+            Command::Publish(message) => {
+                let publisher = message.site().map_or(0, |site| site.client_id.0.len());
+                message.topic.as_str().len() + message.body.bytes() + publisher
+            }
             Command::EndNode { .. }
             | Command::Sweep { .. }
             | Command::Expire { .. }

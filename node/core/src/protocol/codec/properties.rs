@@ -133,6 +133,20 @@ impl<'a> Properties<'a> {
         Some(value)
     }
 
+    /// Splits off the last property, if it is a user property with this name. Returns the others, and its value.
+    pub fn split_last(self, name: &str) -> Option<(Self, &'a str)> {
+        let (mut reader, mut present) = (Reader::new(self.bytes), 0);
+        loop {
+            let bytes = &self.bytes[..self.bytes.len() - reader.rest().len()];
+            match next(&mut reader).ok()? {
+                (_, Value::Pair(last, value)) if reader.is_empty() && last == name => {
+                    return Some((Self { bytes, present }, value));
+                }
+                (id, _) => present |= id.bit(),
+            }
+        }
+    }
+
     /// The encoded properties without those of a set. They are copied to `scratch` only if one is removed.
     pub fn without(self, set: u64, scratch: &'a mut Vec<u8>) -> &'a [u8] {
         if !self.has_any(set) {

@@ -6,7 +6,12 @@ use crate::{
     cluster::shard_messages::{ControlRequest, RequestId},
     ids::{Actor, Epoch, ResourceId, SpaceId},
     limits::BATCH_BYTES,
-    protocol::{body::BodyRef, codec::QoS, reason::DropReason},
+    protocol::{
+        body::BodyRef,
+        codec::QoS,
+        origin::{MessageKind, SiteOrigin},
+        reason::DropReason,
+    },
     shard::{
         Shard,
         cluster_view::GroupMatch,
@@ -15,11 +20,11 @@ use crate::{
         slab::Slab,
     },
     state::{
-        integrations::{IntegrationRecord, Provenance},
+        integrations::{Arrival, IntegrationRecord, Provenance},
         replica::{FeatureLevel, Outcome},
         spools::{Block, PartitionId, SpoolId, SpoolRecord},
     },
-    time::{ClusterTime, Moment, WallTime},
+    time::{ClusterTime, MessageTime, Moment, WallTime},
 };
 
 /// A block is closed at this size, and a larger record is a block of its own.
@@ -42,18 +47,20 @@ pub(in crate::shard) struct GroupPublish<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::shard) enum PublishSource<'a> {
     /// By its slot.
-    Connection(u32),
+    Connection(u32, Option<&'a SiteOrigin>),
     Api(Actor, Origin<'a>),
     /// The broker itself.
     Node,
 }
 
-/// Where a message without a connection comes from.
+/// Where a message comes from, if not from its publisher itself.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::shard) struct Origin<'a> {
     /// The integration by which it came in.
     pub(in crate::shard) bridge: Option<SpoolId>,
     pub(in crate::shard) original: Option<&'a Original>,
+    /// Of a message on the connection of another Mainstay's bridge.
+    pub(in crate::shard) site: Option<&'a SiteOrigin>,
 }
 
 /// What a republished message keeps of its original in groups and integrations.
@@ -67,18 +74,40 @@ pub struct Original {
     pub username: String,
     /// A replay has sent it, so its topic may have a newer value.
     pub is_replayed: bool,
+    /// A site has dated it, so the result stores its own arrival too.
+    pub is_from_site: bool,
+    /// See [`MessageKind::Expired`].
+    pub is_expired: bool,
 }
 
 impl Origin<'_> {
     pub(in crate::shard) fn key(self) -> Option<u64> {
         self.original.map(|original| original.key)
     }
+
+    pub(in crate::shard) fn kind(self) -> MessageKind {
+        match (self.site, self.original) {
+            (Some(site), _) => site.kind,
+            (_, Some(original)) if original.is_expired => MessageKind::Expired,
+            _ => MessageKind::Live,
+        }
+    }
 }
 
 impl Original {
     /// A result on the topic of a device stays that device's.
-    fn apply_to<'a>(&'a self, record: IntegrationRecord<'a>) -> IntegrationRecord<'a> {
+    fn apply_to<'a>(
+        &'a self,
+        record: IntegrationRecord<'a>,
+        now: MessageTime,
+    ) -> IntegrationRecord<'a> {
+        let arrival = self.is_from_site.then_some(Arrival {
+            wall: now.wall,
+            cluster: now.cluster,
+            kind: MessageKind::Live,
+        });
         IntegrationRecord {
+            arrival: record.arrival.or(arrival),
             assigned_key: Some(record.hashed_key()),
             at: self.at,
             device: record.device.or(self.device),
@@ -296,7 +325,7 @@ impl Shard {
         let waiter = waiter.filter(|_| qos != QoS::AtMostOnce);
         let waiter = match message.source {
             _ if !self.groups.tracked.is_on => RecordWaiter::Plain(waiter),
-            PublishSource::Connection(slot) => RecordWaiter::Tracked(TrackedRecord {
+            PublishSource::Connection(slot, _) => RecordWaiter::Tracked(TrackedRecord {
                 waiter,
                 publisher: Some(self.connections.reference(slot)),
                 epoch: self
@@ -311,20 +340,26 @@ impl Shard {
             }),
         };
         let (actor, client_id, origin) = match message.source {
-            PublishSource::Connection(slot) => {
+            PublishSource::Connection(slot, site) => {
                 let key = self.connections.get(slot).map(|connection| &connection.key);
+                let client_id = site.map(|site| &site.client_id);
                 (
                     key.map(|key| key.principal.actor),
-                    key.map_or("", |key| &key.client_id.0),
-                    Origin::default(),
+                    (client_id.or(key.map(|key| &key.client_id))).map_or("", |id| &id.0),
+                    Origin {
+                        site,
+                        ..Origin::default()
+                    },
                 )
             }
             PublishSource::Api(actor, origin) => (Some(actor), "", origin),
             PublishSource::Node => (None, "", Origin::default()),
         };
-        let time = self.cluster.clock.read(now);
+        let (arrival, kind) = (self.cluster.message_time(now), origin.kind());
+        let time = arrival.cluster;
         let mut record = SpoolRecord {
             time,
+            wall: arrival.wall,
             key: 0,
             qos,
             is_retained: message.is_retained,
@@ -336,6 +371,9 @@ impl Shard {
         let (mut count, mut large) = (0, BTreeMap::new());
         let (groups, catalog) = (&table.groups, &table.catalog);
         groups.find(&space, topic, catalog, |spool, group, name| {
+            if kind == MessageKind::Expired {
+                return;
+            }
             if qos == QoS::AtMostOnce && group.connected == 0 {
                 return self.counters.dropped(DropReason::NoSubscriber, 1);
             }
@@ -344,7 +382,7 @@ impl Shard {
             }
             if count == 0 {
                 record.key = match message.source {
-                    PublishSource::Connection(_) => SpoolRecord::key_of(topic, client_id),
+                    PublishSource::Connection(..) => SpoolRecord::key_of(topic, client_id),
                     _ => SpoolRecord::key_without_client(table.level, topic, origin.key()),
                 };
             }
@@ -375,7 +413,8 @@ impl Shard {
                 ..Provenance::of_shard(node, self.settings.id, self.streams.published)
             }
         });
-        for integration in table.integrations.find(&space, topic, origin.bridge) {
+        let integrations = table.integrations.find(&space, topic, origin.bridge);
+        for integration in integrations.filter(|one| one.takes_kind(kind)) {
             if qos == QoS::AtMostOnce && table.holds_for(integration) {
                 self.counters.dropped(DropReason::SpoolFull, 1);
                 continue;
@@ -396,12 +435,14 @@ impl Shard {
                 failure: None,
                 assigned_key: None,
                 provenance,
-            };
-            if !matches!(message.source, PublishSource::Connection(_)) {
+                arrival: None,
+            }
+            .arrived(arrival, kind, origin.site);
+            if !matches!(message.source, PublishSource::Connection(..)) {
                 record = record.or_keyed_by(table.level, origin.key());
                 record = origin
                     .original
-                    .map_or(record, |original| original.apply_to(record));
+                    .map_or(record, |original| original.apply_to(record, arrival));
             }
             let (spool, partition) = (integration.spool, integration.spool.partition());
             if message.body.bytes() < BLOCK_BYTES {

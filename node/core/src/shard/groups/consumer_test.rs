@@ -99,6 +99,7 @@ impl Rig {
     fn publish_at(&mut self, key: u64, qos: QoS) {
         let record = SpoolRecord {
             time: ClusterTime(0),
+            wall: Default::default(),
             key,
             qos,
             is_retained: false,

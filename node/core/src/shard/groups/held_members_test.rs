@@ -51,6 +51,7 @@ impl Worker {
         spools.create(partition, broker().space);
         let job = SpoolRecord {
             time: ClusterTime(0),
+            wall: Default::default(),
             key: 0,
             qos: QoS::AtLeastOnce,
             is_retained: false,

@@ -2,6 +2,7 @@
 //!
 //! Only apply changes them. Their backlog and their dead letters are in [`super::spools`]. The target is opaque here.
 
+mod arrival;
 mod edit;
 mod event;
 mod inbound;
@@ -16,6 +17,7 @@ mod record;
 mod status;
 mod stream_record;
 
+pub use arrival::Arrival;
 pub use edit::IntegrationEdit;
 pub use event::{ClientPeer, ConnectionChange, ConnectionEvent, DisconnectReason};
 pub use integration::{EncodedTarget, Integration, IntegrationSettings, StreamConnection};

@@ -1,9 +1,10 @@
-//! What a message that a stream keeps carries in all its records, so that its replay equals its live delivery.
+//! What identifies a message in all its records, so that its replay equals its live delivery, and a bridge's repeat its first copy.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
     ids::{Incarnation, LogPosition, NodeSlot, ShardId},
+    protocol::origin::SiteOrigin,
     state::spools::SpoolId,
 };
 
@@ -23,6 +24,9 @@ pub struct Provenance {
     /// The replay that has put this copy into a backlog, from feature level 10 on.
     #[serde(skip)]
     pub replay: Option<LogPosition>,
+    /// If another Mainstay has assigned the serial number, a hash of that site's login and bridge; else 0. From feature level 11 on.
+    #[serde(skip)]
+    pub source: u64,
 }
 
 impl Provenance {
@@ -42,6 +46,14 @@ impl Provenance {
         Self::new(OF_APPLY, count.wrapping_add(stream.0.0 << 32))
     }
 
+    pub(super) fn of_site(origin: &SiteOrigin) -> Self {
+        Self {
+            serial: origin.serial,
+            source: origin.source,
+            ..Self::new(0, 0)
+        }
+    }
+
     /// The provenance of the dead letter of a message that this bridge has fetched.
     pub(super) fn of_inbound(bridge: SpoolId, count: u64) -> Self {
         Self {
@@ -56,6 +68,7 @@ impl Provenance {
             bridge: None,
             is_republished: false,
             replay: None,
+            source: 0,
         }
     }
 }

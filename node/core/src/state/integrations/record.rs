@@ -14,7 +14,7 @@ use crate::{
     ids::{LogPosition, ResourceId},
     protocol::{body::BodyRef, codec::QoS},
     state::{
-        integrations::{ConnectionEvent, Integration, Provenance},
+        integrations::{Arrival, ConnectionEvent, Integration, Provenance},
         spools::Block,
     },
     time::{ClusterTime, WallTime},
@@ -23,27 +23,28 @@ use crate::{
 /// A message or connection event that waits for an integration. Spools store it with [`Self::encode`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IntegrationRecord<'a> {
-    /// When it was published, on the clock of the publisher's node.
+    /// When it was published, on the clock of the publisher's node, which may be that of a site.
     pub at: WallTime,
     /// The device that published or connected; `None` for a registry or broker.
     pub device: Option<ResourceId>,
     /// The user that published or connected, from feature level 8 on.
     pub username: &'a str,
-    /// Empty for a message of the API or of a bridge.
+    /// Empty for a message of the API or of an inbound bridge.
     pub client_id: &'a str,
     /// Canonical. Empty for an event.
     pub topic: &'a str,
     pub qos: QoS,
     pub is_retained: bool,
-    /// Its expiry is the publisher's interval. Empty for an event.
+    /// Its expiry is the interval at its arrival. Empty for an event.
     pub body: BodyRef<'a>,
     pub event: Option<ConnectionEvent>,
     /// Of a dead letter, also after it was replayed.
     pub failure: Option<Failure<'a>>,
     /// Takes the place of the hash of the [key](Self::key).
     pub assigned_key: Option<u64>,
-    /// If a stream keeps the message, or if it is the dead letter of an inbound one.
+    /// If a stream keeps the message, if it comes from a site, or if it is the dead letter of an inbound one.
     pub provenance: Option<Provenance>,
+    pub arrival: Option<Arrival>,
 }
 
 /// Stored by the position of its fields.
@@ -72,6 +73,13 @@ enum ExtendedQos<'a> {
     WithUsername(QoS, &'a str),
     WithProvenance(QoS, &'a str, Provenance),
     Replayed(QoS, &'a str, Provenance, LogPosition),
+    /// The provenance is followed by its replay and its source.
+    WithArrival(
+        QoS,
+        &'a str,
+        Arrival,
+        Option<(Provenance, Option<LogPosition>, u64)>,
+    ),
 }
 
 /// Why a message became a dead letter.
@@ -111,6 +119,11 @@ impl<'a> IntegrationRecord<'a> {
         self.provenance.map_or(first, |origin| origin.serial)
     }
 
+    /// See [`Provenance::source`].
+    pub fn source(&self) -> u64 {
+        self.provenance.map_or(0, |origin| origin.source)
+    }
+
     /// The replay of a stream that has put it into a backlog, if any.
     pub fn replay(&self) -> Option<LogPosition> {
         self.provenance?.replay
@@ -124,6 +137,9 @@ impl<'a> IntegrationRecord<'a> {
         for number in [integration.spool.0.0, offset, self.at.0.cast_unsigned()] {
             hasher.write(&number.to_le_bytes());
         }
+        if self.source() != 0 {
+            hasher.write(&self.source().to_le_bytes());
+        }
         let mut id = hasher.finish128().as_bytes();
         id[..6].copy_from_slice(&(self.at.0 / 1_000_000).to_be_bytes()[2..]);
         id[6] = id[6] & 0x0f | 0x70;
@@ -136,6 +152,10 @@ impl<'a> IntegrationRecord<'a> {
         out.extend_from_slice(&[0; 4]);
         out.extend_from_slice(&self.hashed_key().to_le_bytes());
         let qos = match (self.qos, self.username, self.provenance) {
+            (qos, name, origin) if let Some(arrival) = self.arrival => {
+                let origin = origin.map(|origin| (origin, origin.replay, origin.source));
+                ExtendedQos::WithArrival(qos, name, arrival, origin)
+            }
             (qos, name, Some(origin)) => match origin.replay {
                 Some(replay) => ExtendedQos::Replayed(qos, name, origin, replay),
                 None => ExtendedQos::WithProvenance(qos, name, origin),
@@ -167,6 +187,7 @@ impl<'a> IntegrationRecord<'a> {
     pub fn decode(record: &'a [u8]) -> Option<Self> {
         let (header, rest): (Header<'a>, _) = postcard::take_from_bytes(record.get(12..)?).ok()?;
         let (properties, payload) = rest.split_at_checked(header.property_bytes)?;
+        let mut arrival = None;
         let (qos, username, provenance) = match header.qos {
             ExtendedQos::AtMostOnce => (QoS::AtMostOnce, "", None),
             ExtendedQos::AtLeastOnce => (QoS::AtLeastOnce, "", None),
@@ -176,6 +197,15 @@ impl<'a> IntegrationRecord<'a> {
             ExtendedQos::Replayed(qos, name, origin, replay) => {
                 let replay = Some(replay);
                 (qos, name, Some(Provenance { replay, ..origin }))
+            }
+            ExtendedQos::WithArrival(qos, name, stored, origin) => {
+                arrival = Some(stored);
+                let origin = origin.map(|(origin, replay, source)| Provenance {
+                    replay,
+                    source,
+                    ..origin
+                });
+                (qos, name, origin)
             }
         };
         let mut decoded = Self {
@@ -195,6 +225,7 @@ impl<'a> IntegrationRecord<'a> {
             failure: header.failure,
             assigned_key: None,
             provenance,
+            arrival,
         };
         if decoded.client_id.is_empty() && decoded.key().is_empty() {
             decoded.assigned_key =

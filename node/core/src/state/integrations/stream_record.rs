@@ -25,6 +25,8 @@ const HAS_PROPERTIES: u16 = 1 << 6;
 const HAS_KEY: u16 = 1 << 7;
 const HAS_BRIDGE: u16 = 1 << 8;
 const IS_REPUBLISHED: u16 = 1 << 9;
+const HAS_ARRIVAL: u16 = 1 << 10;
+const HAS_SOURCE: u16 = 1 << 11;
 
 impl<'a> IntegrationRecord<'a> {
     /// Encodes it in the format of `spool`, which is a stream or belongs to an integration.
@@ -52,6 +54,7 @@ impl<'a> IntegrationRecord<'a> {
         let username = Some(self.username).filter(|name| !name.is_empty());
         let property_bytes = Some(body.properties.len()).filter(|length| *length > 0);
         let bridge = origin.and_then(|origin| origin.bridge);
+        let source = Some(self.source().to_le_bytes()).filter(|bytes| *bytes != [0; 8]);
         let flags = [
             (self.is_retained, IS_RETAINED),
             (self.device.is_some(), HAS_DEVICE),
@@ -61,6 +64,8 @@ impl<'a> IntegrationRecord<'a> {
             (self.assigned_key.is_some(), HAS_KEY),
             (bridge.is_some(), HAS_BRIDGE),
             (origin.is_some_and(|one| one.is_republished), IS_REPUBLISHED),
+            (self.arrival.is_some(), HAS_ARRIVAL),
+            (source.is_some(), HAS_SOURCE),
         ];
         let flags = flags.iter().map(|(is_set, flag)| u16::from(*is_set) * flag);
         let flags = flags.sum::<u16>() | self.qos as u16;
@@ -75,6 +80,8 @@ impl<'a> IntegrationRecord<'a> {
         put(out, property_bytes);
         put(out, self.assigned_key);
         put(out, bridge);
+        put(out, self.arrival);
+        put(out, source);
         out.extend_from_slice(body.properties);
         out.extend_from_slice(body.payload);
         let length = (out.len() - start - 4) as u32;
@@ -91,11 +98,14 @@ impl<'a> IntegrationRecord<'a> {
         let expiry = fields.take(HAS_EXPIRY).ok()?;
         let property_bytes = fields.take(HAS_PROPERTIES).ok()?.unwrap_or(0);
         let assigned_key = fields.take(HAS_KEY).ok()?;
+        let bridge = fields.take(HAS_BRIDGE).ok()?;
+        let arrival = fields.take(HAS_ARRIVAL).ok()?;
         let provenance = Provenance {
             serial: u64::from_le_bytes(*serial),
-            bridge: fields.take(HAS_BRIDGE).ok()?,
+            bridge,
             is_republished: flags & IS_REPUBLISHED != 0,
             replay: None,
+            source: fields.take(HAS_SOURCE).ok()?.map_or(0, u64::from_le_bytes),
         };
         let (properties, payload) = fields.rest.split_at_checked(property_bytes)?;
         Some(Self {
@@ -114,7 +124,8 @@ impl<'a> IntegrationRecord<'a> {
             event: None,
             failure: None,
             assigned_key,
-            provenance: (provenance.serial != 0).then_some(provenance),
+            provenance: (provenance.serial != 0 || provenance.source != 0).then_some(provenance),
+            arrival,
         })
     }
 }
@@ -147,7 +158,11 @@ mod tests {
     use super::*;
     use crate::{
         ids::{LogPosition, ResourceId},
-        state::spools::{ChunkTimes, SpoolRecord},
+        protocol::origin::MessageKind,
+        state::{
+            integrations::Arrival,
+            spools::{ChunkTimes, SpoolRecord},
+        },
     };
 
     fn record(flags: u16) -> IntegrationRecord<'static> {
@@ -171,6 +186,12 @@ mod tests {
                 bridge: has(HAS_BRIDGE).then_some(SpoolId(LogPosition(7))),
                 is_republished: has(IS_REPUBLISHED),
                 replay: None,
+                source: u64::from(has(HAS_SOURCE)) * 8,
+            }),
+            arrival: has(HAS_ARRIVAL).then_some(Arrival {
+                wall: WallTime(9),
+                cluster: ClusterTime(10),
+                kind: MessageKind::Expired,
             }),
             ..IntegrationRecord::default()
         }
@@ -184,11 +205,15 @@ mod tests {
 
     #[test]
     fn every_combination_of_fields_round_trips() {
-        for flags in 0..2 * IS_REPUBLISHED {
+        for flags in 0..2 * HAS_SOURCE {
             let (bytes, record) = (encoded(flags), record(flags));
             assert_eq!(SpoolRecord::split(&bytes), Some((&bytes[..], &[][..])));
             assert_eq!(ChunkTimes::of_record(&bytes), Some(record.at));
             assert_eq!(IntegrationRecord::decode_from_stream(&bytes), Some(record));
+            if record.arrival.is_some() && record.assigned_key.is_none() {
+                let of_integration = record.to_block(ClusterTime(0)).data;
+                assert_eq!(IntegrationRecord::decode(&of_integration), Some(record));
+            }
             for end in 0..bytes.len() - record.body.payload.len() {
                 assert_eq!(IntegrationRecord::decode_from_stream(&bytes[..end]), None);
             }
@@ -201,5 +226,7 @@ mod tests {
         assert_eq!(encoded(1), plain);
         let full = b"\xfe\x07\x02id\x01t\x14zzzzzzzzzzzzzzzzzzzz\x04user\x05\x02\x06\x07PPpayload";
         assert_eq!(encoded(0x3fe)[20..], *full);
+        let of_site = b"\x81\x18\x02id\x01t\x12\x0a\x01\x08\0\0\0\0\0\0\0payload";
+        assert_eq!(encoded(1 | HAS_ARRIVAL | HAS_SOURCE)[20..], *of_site);
     }
 }

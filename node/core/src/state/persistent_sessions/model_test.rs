@@ -333,7 +333,7 @@ proptest! {
                         qos: if session.0.0 % 2 == 0 { QoS::AtLeastOnce } else { QoS::ExactlyOnce },no_local: false, is_user: false, retain: false
                     }).collect();
                     subscribers.sort_unstable();
-                    let expiry = expiry.filter(|_| nth % 7 != 0).map(|seconds| Expiry {
+                    let expiry = expiry.filter(|_| nth % 7 != 0).map(|seconds| Expiry { wall: Default::default(),
                         at: ClusterTime((model.now.unwrap_or(0) + u64::from(seconds)) * 1000),
                         seconds,
                     });

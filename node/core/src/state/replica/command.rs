@@ -15,6 +15,7 @@ use crate::{
     protocol::{
         body::Body,
         codec::{PacketId, QoS},
+        origin::SiteOrigin,
         reason::CloseReason,
         topic::{TopicFilter, TopicName},
     },
@@ -588,12 +589,25 @@ pub struct LoggedPublish {
     /// At QoS 2 from a persistent session: until the client releases this identifier, a message with the same one is a
     /// repetition and is ignored.
     pub packet_id: Option<PacketId>,
-    /// If apply also stores it for groups, integrations and streams, the time of its arrival by both clocks. From feature level 10 on, and
-    /// with [`DeliveryPath::Links`] from level 11 on.
-    pub spooled_at: Option<(WallTime, ClusterTime)>,
+    /// Set if apply also stores it for groups, integrations and streams. From feature level 10 on, and with
+    /// [`DeliveryPath::Links`] from level 11 on.
+    pub spooled_at: Option<SpoolStamp>,
+}
+
+/// What the records of a message need beside the message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SpoolStamp {
+    /// The time of arrival by both clocks.
+    pub at: (WallTime, ClusterTime),
+    /// From feature level 11 on.
+    pub site: Option<Box<SiteOrigin>>,
 }
 
 impl LoggedPublish {
+    pub(crate) fn site(&self) -> Option<&SiteOrigin> {
+        self.spooled_at.as_ref()?.site.as_deref()
+    }
+
     /// Whether it makes the state larger: all do, except those that remove a retained message.
     pub fn grows(&self) -> bool {
         self.path != DeliveryPath::Retain

@@ -199,7 +199,13 @@ fn messages() -> Cases<Command> {
             Command::Publish(c.message(&online(), &deep_topic("nobody"), 9))
         }),
         ("publish a retained message", |c| {
-            let (path, spooled_at) = (DeliveryPath::Retain, Some((AT, ClusterTime(0))));
+            let (path, spooled_at) = (
+                DeliveryPath::Retain,
+                Some(SpoolStamp {
+                    at: (AT, ClusterTime(0)),
+                    site: None,
+                }),
+            );
             Command::Publish(LoggedPublish {
                 path,
                 spooled_at,
@@ -207,7 +213,13 @@ fn messages() -> Cases<Command> {
             })
         }),
         ("publish at QoS 0 to a held group", |c| {
-            let (qos, spooled_at) = (QoS::AtMostOnce, Some((AT, ClusterTime(0))));
+            let (qos, spooled_at) = (
+                QoS::AtMostOnce,
+                Some(SpoolStamp {
+                    at: (AT, ClusterTime(0)),
+                    site: None,
+                }),
+            );
             Command::Publish(LoggedPublish {
                 qos,
                 spooled_at,

@@ -151,6 +151,7 @@ fn a_block_is_split_by_the_keys_that_its_records_store() {
         let qos = crate::protocol::codec::QoS::AtLeastOnce;
         SpoolRecord {
             time: ClusterTime(9),
+            wall: Default::default(),
             key,
             qos,
             is_retained: false,

@@ -6,9 +6,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{
     ids::LogPosition,
-    protocol::body::{Body, Metadata},
+    protocol::{
+        body::{Body, Metadata},
+        origin::SiteOrigin,
+    },
     state::{
-        replica::{DeliveryPath, LoggedPublish, StoredWill},
+        replica::{DeliveryPath, LoggedPublish, SpoolStamp, StoredWill},
         stored_qos::StoredQos,
     },
     time::{ClusterTime, WallTime},
@@ -23,6 +26,7 @@ enum StoredPath {
     RetainAndSpool((WallTime, ClusterTime)),
     LogAndSpool((WallTime, ClusterTime)),
     LinksAndSpool(LogPosition, (WallTime, ClusterTime)),
+    FromSite(DeliveryPath, (WallTime, ClusterTime), Box<SiteOrigin>),
 }
 
 impl Serialize for LoggedPublish {
@@ -37,7 +41,10 @@ impl Serialize for LoggedPublish {
             packet_id,
             spooled_at,
         } = self;
-        let path = match (*path, *spooled_at) {
+        let path = match (*path, spooled_at.as_ref().map(|stamp| stamp.at)) {
+            (path, Some(at)) if let Some(site) = self.site() => {
+                StoredPath::FromSite(path, at, Box::new(site.clone()))
+            }
             (DeliveryPath::Retain, None) => StoredPath::Retain,
             (DeliveryPath::Retain, Some(at)) => StoredPath::RetainAndSpool(at),
             (DeliveryPath::Log, None) => StoredPath::Log,
@@ -54,14 +61,20 @@ impl<'de> Deserialize<'de> for LoggedPublish {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let (space, publisher, topic, payload, qos, path, packet_id) =
             Deserialize::deserialize(deserializer)?;
-        let (path, spooled_at) = match path {
+        let mut site = None;
+        let (path, at) = match path {
             StoredPath::Retain => (DeliveryPath::Retain, None),
             StoredPath::RetainAndSpool(at) => (DeliveryPath::Retain, Some(at)),
             StoredPath::Log => (DeliveryPath::Log, None),
             StoredPath::LogAndSpool(at) => (DeliveryPath::Log, Some(at)),
             StoredPath::Links(as_of) => (DeliveryPath::Links(as_of), None),
             StoredPath::LinksAndSpool(as_of, at) => (DeliveryPath::Links(as_of), Some(at)),
+            StoredPath::FromSite(path, at, origin) => {
+                site = Some(origin);
+                (path, Some(at))
+            }
         };
+        let spooled_at = at.map(|at| SpoolStamp { at, site });
         let (qos, metadata) = StoredQos::into_parts(qos);
         let body = Body { payload, metadata };
         Ok(Self {

@@ -105,7 +105,7 @@ pub use command::{
 pub use command::{
     Claim, Command, DeliveryPath, Entry, GroupJoin, Lane, LoggedPublish, Publisher, ReleaseTerms,
     SessionEnd, SessionEndKind, SessionExpiry, SessionRequest, SessionTerms, SessionUpdate,
-    StoredWill,
+    SpoolStamp, StoredWill,
 };
 pub use decode_error::Error;
 pub use effect::{AppliedEntry, Delivery, Effect, Outcome, Refusal};

@@ -2,7 +2,6 @@
 
 use crate::{
     ids::LogPosition,
-    protocol::body::BodyRef,
     state::{
         data_groups::Relayed,
         integrations::{Integration, IntegrationRecord, Provenance},
@@ -153,7 +152,7 @@ fn takes(integration: &Integration, replay: &Replay, record: &IntegrationRecord<
     !would_loop && integration.takes(record.topic) && filter.all(|one| one.matches(record.topic))
 }
 
-/// History does not expire, and must not replace the present retained messages of a broker. `replay` marks the copy.
+/// History must not replace the present retained messages of a broker. `replay` marks the copy.
 fn replayed<'a>(
     integration: &Integration,
     replay: Option<LogPosition>,
@@ -167,10 +166,6 @@ fn replayed<'a>(
     IntegrationRecord {
         provenance: origin.map(|origin| Provenance { replay, ..origin }),
         is_retained: record.is_retained && !target.is_bridge() && !target.republishes(),
-        body: BodyRef {
-            expiry: None,
-            ..record.body
-        },
         ..record
     }
 }

@@ -317,6 +317,7 @@ pub(super) fn join(epoch: Epoch, group: &str, filter: &str) -> Command {
 pub(super) fn block(records: u32, bytes: usize) -> Block {
     let empty = SpoolRecord {
         time: ClusterTime(7),
+        wall: Default::default(),
         key: 1,
         qos: QoS::AtLeastOnce,
         is_retained: false,

@@ -1,7 +1,8 @@
 //! A message as a spool stores it, and blocks of them.
 //!
 //! Integers are little-endian: length of the rest (u32), flags (u8), time (u64), key (u64), length of the topic (u16),
-//! topic, expiry in seconds (u32, if any), length of the properties (u32) and properties (if any), payload.
+//! topic, expiry in seconds (u32, if any), the wall clock (i64, with an expiry from feature level 11 on), length of the
+//! properties (u32) and properties (if any), payload.
 
 use std::fmt;
 
@@ -14,18 +15,21 @@ use crate::{
         body::{BodyRef, Expiry},
         codec::QoS,
     },
-    time::ClusterTime,
+    time::{ClusterTime, MessageTime, WallTime},
 };
 
 const AT_LEAST_ONCE: u8 = 0x01;
 const IS_RETAINED: u8 = 0x02;
 const HAS_EXPIRY: u8 = 0x04;
 const HAS_PROPERTIES: u8 = 0x08;
+const HAS_WALL: u8 = 0x10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpoolRecord<'a> {
     /// When it was published. Its expiry counts from here.
     pub time: ClusterTime,
+    /// The same time by the wall clock, or the default. Stored only with an expiry.
+    pub wall: WallTime,
     /// Records with the same key stay in order; see [`Self::key_of`].
     pub key: u64,
     /// QoS 2 is stored as QoS 1.
@@ -44,17 +48,23 @@ impl<'a> SpoolRecord<'a> {
 
     pub(crate) fn expiry(&self) -> Option<Expiry> {
         let seconds = self.body.expiry?;
-        Some(Expiry::new(self.time, seconds))
+        let published = MessageTime {
+            wall: self.wall,
+            ..self.time.into()
+        };
+        Some(Expiry::new(published, seconds))
     }
 
     /// Lengths were limited when the message came in, so they fit their fields.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let (start, body) = (out.len(), self.body);
+        let has_wall = body.expiry.is_some() && self.wall != WallTime::default();
         let flags = [
             (self.qos != QoS::AtMostOnce, AT_LEAST_ONCE),
             (self.is_retained, IS_RETAINED),
             (body.expiry.is_some(), HAS_EXPIRY),
             (!body.properties.is_empty(), HAS_PROPERTIES),
+            (has_wall, HAS_WALL),
         ];
         out.extend_from_slice(&[0; 4]);
         out.push(
@@ -71,6 +81,9 @@ impl<'a> SpoolRecord<'a> {
         out.extend_from_slice(tail.as_bytes());
         if let Some(seconds) = body.expiry {
             out.extend_from_slice(&seconds.to_le_bytes());
+        }
+        if has_wall {
+            out.extend_from_slice(&self.wall.0.to_le_bytes());
         }
         if !body.properties.is_empty() {
             out.extend_from_slice(&(body.properties.len() as u32).to_le_bytes());
@@ -107,6 +120,10 @@ impl<'a> SpoolRecord<'a> {
         if flags & HAS_EXPIRY != 0 {
             body.expiry = Some(u32::from_le_bytes(take(&mut rest)?));
         }
+        let mut wall = WallTime::default();
+        if flags & HAS_WALL != 0 {
+            wall = WallTime(i64::from_le_bytes(take(&mut rest)?));
+        }
         if flags & HAS_PROPERTIES != 0 {
             let length = u32::from_le_bytes(take(&mut rest)?) as usize;
             body.properties = rest.split_off(..length)?;
@@ -114,6 +131,7 @@ impl<'a> SpoolRecord<'a> {
         body.payload = rest;
         Some(Self {
             time,
+            wall,
             key,
             qos: QoS::from_bits(flags & AT_LEAST_ONCE)?,
             is_retained: flags & IS_RETAINED != 0,
@@ -174,6 +192,7 @@ mod tests {
 
     const RECORD: SpoolRecord<'static> = SpoolRecord {
         time: ClusterTime(2),
+        wall: WallTime(0),
         key: 3,
         qos: QoS::AtLeastOnce,
         is_retained: true,
@@ -190,6 +209,11 @@ mod tests {
         let stored = b"\x1f\0\0\0\x0f\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x01\0t\x05\0\0\0\x02\0\0\0\x01\x01p";
         assert_eq!(RECORD.to_block().data, stored[..]);
         assert_eq!(SpoolRecord::decode(stored), Some(RECORD));
+        let dated = SpoolRecord {
+            wall: WallTime(4),
+            ..RECORD
+        };
+        assert_eq!(SpoolRecord::decode(&dated.to_block().data), Some(dated));
     }
 
     #[test]

@@ -87,6 +87,7 @@ pub(super) fn append(partition: PartitionId, offset: u64) -> Command {
     let payload = offset.to_le_bytes();
     let record = SpoolRecord {
         time: ClusterTime(0),
+        wall: Default::default(),
         key: 0,
         qos: QoS::AtLeastOnce,
         is_retained: false,

@@ -12,7 +12,7 @@ use mainstay_core::{
         topic::TopicName,
     },
     state::persistent_sessions::{Content, ContentStore},
-    time::ClusterTime,
+    time::{ClusterTime, WallTime},
 };
 
 use super::disk::{ChunkId, Disk};
@@ -77,6 +77,7 @@ pub(super) fn encode(chunk: &mut Vec<u8>, content: &Content) -> u32 {
     if let Some(expiry) = body.expiry() {
         chunk.extend_from_slice(&expiry.at.0.to_le_bytes());
         chunk.extend_from_slice(&expiry.seconds.to_le_bytes());
+        chunk.extend_from_slice(&expiry.wall.0.to_le_bytes());
     }
     length(at)
 }
@@ -97,6 +98,7 @@ fn decode(chunk: &[u8], at: u32) -> Option<Content> {
             expiry = Some(Expiry {
                 at,
                 seconds: rest.try_get_u32_le().ok()?,
+                wall: WallTime(rest.try_get_i64_le().ok()?),
             });
         }
         body.metadata = Some(Arc::new(Metadata { properties, expiry }));

@@ -16,7 +16,10 @@ use crate::{
 impl Replica {
     /// A session whose full queue would get the message, if publishers have to wait for that in its space.
     pub(crate) fn full_queue(&self, message: &LoggedPublish) -> Option<SessionNumber> {
-        if message.qos == QoS::AtMostOnce || !self.catalog.holds_publishers(&message.space) {
+        if message.qos == QoS::AtMostOnce
+            || message.body.is_history()
+            || !self.catalog.holds_publishers(&message.space)
+        {
             return None;
         }
         let publisher = match message.publisher {

@@ -92,9 +92,12 @@ impl Replica {
         let body = restarted.as_ref().unwrap_or(&message.body);
         let is_retained = *path == DeliveryPath::Retain
             && self.may_retain(client.as_ref(), Some(message.publisher), topic);
-        let retained = is_retained.then(|| RetainedMessage {
-            body: body.clone(),
-            qos: *qos,
+        let retained = is_retained.then(|| match body.is_history() {
+            true => RetainedMessage::default(),
+            false => RetainedMessage {
+                body: body.clone(),
+                qos: *qos,
+            },
         });
         if let Some(retained) = &retained
             && !self
@@ -118,14 +121,18 @@ impl Replica {
         }
         if let Some(retained) = retained {
             self.retained.set(*space, topic, retained);
-            self.persistent_sessions
-                .note_queued_live(targets.sessions(), topic);
         }
-        self.enqueue(targets, body, step.effects);
-        if let Some(at) = message.spooled_at {
-            self.publish_to_spools(step, (message, body, is_retained), client.as_ref(), at);
+        if !body.is_history() {
+            if is_retained {
+                self.persistent_sessions
+                    .note_queued_live(targets.sessions(), topic);
+            }
+            self.enqueue(targets, body, step.effects);
         }
-        if !matches!(path, DeliveryPath::Links(_)) {
+        if let Some(stamp) = &message.spooled_at {
+            self.publish_to_spools(step, (message, body, is_retained), client.as_ref(), stamp);
+        }
+        if !matches!(path, DeliveryPath::Links(_)) && !body.is_history() {
             step.effects.push(Effect::Deliver(Arc::new(Delivery {
                 space: *space,
                 topic: topic.clone(),

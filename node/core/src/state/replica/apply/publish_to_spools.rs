@@ -7,13 +7,15 @@ use std::collections::BTreeMap;
 
 use crate::{
     ids::SessionKey,
-    protocol::{body::Body, codec::QoS, reason::DropReason},
+    protocol::{body::Body, codec::QoS, origin::MessageKind, reason::DropReason},
     state::{
         integrations::IntegrationRecord,
-        replica::{LoggedPublish, Publisher, Replica, apply::CommandContext},
+        replica::{
+            FeatureLevel, LoggedPublish, Publisher, Replica, SpoolStamp, apply::CommandContext,
+        },
         spools::{AtLimit, Block, SpoolId, SpoolRecord},
     },
-    time::{ClusterTime, WallTime},
+    time::MessageTime,
 };
 
 impl Replica {
@@ -23,9 +25,18 @@ impl Replica {
         step: &mut CommandContext<'_>,
         (message, body, is_retained): (&LoggedPublish, &Body, bool),
         client: Option<&SessionKey>,
-        (at, time): (WallTime, ClusterTime),
+        stamp: &SpoolStamp,
     ) {
-        let time = self.time_of(Some(time));
+        let (at, time, site) = (stamp.at.0, self.time_of(Some(stamp.at.1)), message.site());
+        let mut now = MessageTime::from(time);
+        if self.level >= FeatureLevel::RELEASE_0_7 {
+            now.wall = at;
+        }
+        let kind = match body.is_history() {
+            true => MessageKind::Expired,
+            false => site.map_or(MessageKind::Live, |site| site.kind),
+        };
+        let client_id = client.map(|client| site.map_or(&client.client_id, |site| &site.client_id));
         let (space, topic, qos) = (&message.space, message.topic.as_str(), message.qos);
         let is_held = |spool: SpoolId| qos == QoS::AtMostOnce && self.is_held(spool);
         let mut blocks: Vec<(SpoolId, Block)> = Vec::new();
@@ -34,6 +45,9 @@ impl Replica {
         let mut by_name = BTreeMap::new();
         self.groups
             .find(space, topic, &self.catalog, |spool, group, name| {
+                if kind == MessageKind::Expired {
+                    return;
+                }
                 if qos == QoS::AtMostOnce && group.connected == 0 {
                     return step.count_dropped(DropReason::NoSubscriber, 1);
                 }
@@ -41,12 +55,13 @@ impl Replica {
                     return step.count_dropped(DropReason::SpoolFull, 1);
                 }
                 let block = by_name.entry(name).or_insert_with(|| {
-                    let key = match client {
-                        Some(client) => SpoolRecord::key_of(topic, &client.client_id.0),
+                    let key = match client_id {
+                        Some(id) => SpoolRecord::key_of(topic, &id.0),
                         None => SpoolRecord::key_without_client(self.level, topic, None),
                     };
                     SpoolRecord {
                         time,
+                        wall: now.wall,
                         key,
                         qos,
                         is_retained,
@@ -73,12 +88,14 @@ impl Replica {
             body: body.at(time),
             provenance: self.next_provenance(space, topic),
             ..IntegrationRecord::default()
-        };
+        }
+        .arrived(now, kind, site);
         if client.is_none() {
             record = record.or_keyed_by(self.level, None);
         }
         let mut by_format = [None, None];
-        for integration in self.integrations.routes().find(space, topic, None) {
+        let integrations = self.integrations.routes().find(space, topic, None);
+        for integration in integrations.filter(|one| one.takes_kind(kind)) {
             let spool = integration.spool;
             if is_held(spool) && integration.settings.at_limit == AtLimit::HoldPublishers {
                 step.count_dropped(DropReason::SpoolFull, 1);

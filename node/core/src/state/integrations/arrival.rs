@@ -1,0 +1,86 @@
+//! When a record's message arrived in this cluster, and what follows from that: its remaining expiry, and who may get it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    protocol::{
+        body::{Expiry, Remaining},
+        origin::{MessageKind, SiteOrigin},
+    },
+    state::integrations::{Integration, IntegrationRecord, Provenance},
+    time::{ClusterTime, MessageTime, WallTime},
+};
+
+/// From feature level 11 on, a record has this if its message expires or comes from a site. Stored by the position of its fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Arrival {
+    pub wall: WallTime,
+    pub cluster: ClusterTime,
+    pub kind: MessageKind,
+}
+
+impl<'a> IntegrationRecord<'a> {
+    /// Completes the record of a message that arrives `now`. Without a wall clock, as below feature level 11, it stays as it is.
+    #[must_use]
+    pub(crate) fn arrived(
+        mut self,
+        now: MessageTime,
+        kind: MessageKind,
+        site: Option<&'a SiteOrigin>,
+    ) -> Self {
+        let is_needed = self.body.expiry.is_some() || kind != MessageKind::Live || site.is_some();
+        if now.wall == WallTime::default() || !is_needed {
+            return self;
+        }
+        let (wall, cluster) = (now.wall, now.cluster);
+        self.arrival = Some(Arrival {
+            wall,
+            cluster,
+            kind,
+        });
+        if let Some(site) = site {
+            (self.at, self.client_id) = (site.at, &site.client_id.0);
+            self.provenance = Some(Provenance::of_site(site));
+        }
+        self
+    }
+
+    /// When this cluster received the message. It is later than `at` for a message from a site.
+    pub fn received_at(&self) -> WallTime {
+        self.arrival.map_or(self.at, |arrival| arrival.wall)
+    }
+
+    pub fn kind(&self) -> MessageKind {
+        self.arrival.map_or(MessageKind::Live, |one| one.kind)
+    }
+
+    /// `known_since` is a time at which the record existed. An earlier release stored only the wall clock, so the cluster clock
+    /// counts from there.
+    pub fn remaining(&self, now: MessageTime, known_since: ClusterTime) -> Remaining {
+        let seconds = match self.body.expiry {
+            _ if self.kind() == MessageKind::Expired => return Remaining::Expired,
+            None => return Remaining::Unlimited,
+            Some(seconds) => seconds,
+        };
+        let (cluster, interrupted_until) = match self.arrival {
+            Some(arrival) => (arrival.cluster, now.interrupted_until),
+            None => (known_since, known_since),
+        };
+        let arrival = MessageTime {
+            cluster,
+            wall: self.received_at(),
+            interrupted_until,
+        };
+        Expiry::new(arrival, seconds).remaining(MessageTime {
+            interrupted_until,
+            ..now
+        })
+    }
+}
+
+impl Integration {
+    /// A copy of a retained value is no event, so streams and databases do not get it.
+    pub(crate) fn takes_kind(&self, kind: MessageKind) -> bool {
+        kind != MessageKind::RetainedValue || self.settings.target.is_bridge()
+    }
+}
