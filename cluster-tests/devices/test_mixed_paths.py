@@ -1,8 +1,6 @@
 """Retained and other messages in turn take no commit each. Run the long form with `-s` to compare the times of two binaries."""
 
-import contextlib
 import statistics
-import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -10,6 +8,7 @@ import pytest
 from support import packets
 from support.cluster import Cluster
 from support.polling import until
+from support.slow_syncs import slow_syncs
 from support.spaces import Space
 
 pytestmark = pytest.mark.long
@@ -34,23 +33,11 @@ def median_seconds(title, space, count, qos, receive=lambda: None):
     return statistics.median(times)
 
 
-@contextlib.contextmanager
-def slow_syncs(pid):
-    inject = f"inject=fsync,fdatasync:delay_exit={SYNC_SECONDS * 1e6:.0f}"
-    command = ["strace", "-f", "-o", "/dev/null", "-e", "trace=fsync,fdatasync", "-e", inject, "-p", str(pid)]
-    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as strace:
-        try:
-            assert "attached" in strace.stderr.readline()
-            yield
-        finally:
-            strace.terminate()
-
-
 def test_under_hold():
     with Cluster(1) as cluster, Space(cluster, labels={"mainstay-full-queue": "hold"}) as space:
         cluster.apis[0].good("POST", f"/mainstay/v1/spaces/{space.id}/streams", {"name": "history", "mqttTopics": ["plant/#"]})
         median_seconds("2,000 at QoS 0", space, 2_000, 0)
-        with slow_syncs(cluster.nodes[0]["pid"]):
+        with slow_syncs(cluster.nodes[0]["pid"], SYNC_SECONDS):
             # A commit for each pair would take 500 syncs.
             assert median_seconds("1,000 with syncs of 10 ms", space, 1_000, 0) < 100 * SYNC_SECONDS
 

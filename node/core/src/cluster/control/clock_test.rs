@@ -6,7 +6,7 @@ use crate::{
     ids::Epoch,
     state::{
         persistent_sessions::SessionLimits,
-        replica::{Claim, Command},
+        replica::{Claim, Command, Effect},
     },
     time::WallTime,
 };
@@ -245,4 +245,82 @@ fn a_deadline_set_by_a_draining_node_does_not_pass_early() {
     world.advance(2_000);
     let start = world.nodes[2].control.cluster_time(world.now).unwrap();
     assert_no_deadline_is_early(&mut world, start);
+}
+
+fn estimates(world: &TestCluster) -> Vec<ClockEstimate> {
+    let nodes = world.nodes.iter();
+    Vec::from_iter(nodes.map(|node| node.control.clock_estimate().unwrap()))
+}
+
+#[test]
+fn frequent_steps_with_slow_commits_lose_no_time_on_any_node() {
+    let mut world = raised(3, None);
+    world.advance(5_000);
+    let (before, began) = (estimates(&world), world.now);
+    world.nodes[0].does.propose = false;
+    for _ in 0..100 {
+        world.inject(0, vec![Effect::DeadlineStored]);
+        world.advance(450);
+        for (id, entry) in std::mem::take(&mut world.nodes[0].proposals) {
+            world.commit(0, id, entry);
+        }
+        world.run_until_idle();
+    }
+    assert!(time(&world) >= 45, "{}", time(&world));
+    for (before, after) in before.into_iter().zip(estimates(&world)) {
+        let counted = after.read(world.now).since(before.read(began));
+        assert_eq!(counted, world.now.since(began));
+        assert_eq!(after.interrupted_until, before.interrupted_until);
+    }
+}
+
+#[test]
+fn a_short_restart_makes_no_deadline_early_and_the_wall_clock_judges_what_it_set_back() {
+    let mut world = raised(3, None);
+    world.advance(30_000);
+    world.nodes[2].does.renew = false;
+    restart(&mut world, 2);
+    world.advance(900);
+    world.nodes[2].does.renew = true;
+    let dated = world.nodes[0].control.cluster_time(world.now).unwrap();
+    world.advance(400);
+    assert!(world.nodes[2].control.is_serving(world.now));
+    assert!(estimates(&world)[0].interrupted_until >= dated);
+    let start = world.nodes[2].control.cluster_time(world.now).unwrap();
+    assert_no_deadline_is_early(&mut world, start);
+}
+
+#[test]
+fn a_new_incarnation_counts_as_interrupted_until_beyond_the_next_step() {
+    let mut world = raised(1, None);
+    world.advance(59_000);
+    let dated = world.nodes[0].control.cluster_time(world.now).unwrap();
+    world.clear();
+    restart(&mut world, 0);
+    world.advance(1_000);
+    let events = || world.nodes[0].events.iter().map(|(_, event)| event);
+    let told = events().position(
+        |event| matches!(event, ShardEvent::Clock(clock) if clock.interrupted_until >= dated),
+    );
+    let served = events().position(|event| matches!(event, ShardEvent::Serve(_)));
+    assert!(told.unwrap() < served.unwrap());
+    let until = estimates(&world)[0].interrupted_until;
+    world.advance(200_000);
+    assert_eq!(estimates(&world)[0].interrupted_until, until);
+}
+
+#[test]
+fn the_shards_know_of_a_standstill_before_the_next_lease_is_requested() {
+    let mut world = raised(1, None);
+    world.advance(100_000);
+    world.now.0 += WEEK;
+    let control = &mut world.nodes[0].control;
+    let dated = control.cluster_time(world.now).unwrap();
+    control.handle_requests(world.now, []);
+    let told = std::iter::from_fn(|| control.poll_output()).find_map(|output| match output {
+        Output::Shard(_, ShardEvent::Clock(clock)) => Some(Some(clock.interrupted_until)),
+        Output::Renew { .. } => Some(None),
+        _ => None,
+    });
+    assert_eq!(told, Some(Some(dated)));
 }

@@ -189,6 +189,7 @@ impl Control {
         if was_paused && let NodeState::Running(running) = &mut self.node_state {
             running.restart_timeouts(now, &self.config.timing);
         }
+        self.count_served_time(now);
         self.run_due_work(now);
     }
 
@@ -636,17 +637,21 @@ impl Control {
         }
     }
 
+    /// In every stage: a node that drains still dates deadlines, which would pass early if its estimate stood still.
+    fn count_served_time(&mut self, now: Moment) {
+        let serves = self.holder.is_held(now);
+        if let Some((running, mut context, _)) = self.running_with_context(now) {
+            running.duties.count_served_time(&mut context, serves);
+        }
+    }
+
     /// Does what only the leader has to do. Without a running incarnation it cannot propose anything, but it finds out
     /// which nodes are to be ended, so that it gives them no lease.
     fn run_leader_duties(&mut self, now: Moment) {
         let mut due = self.grantor.nodes_to_end(now);
         // Declaring another node down would end this one's pause, so that waits for its next lease.
         due.retain(|(node, _)| *node == self.config.node || !self.is_paused());
-        // In every stage: a node that drains still dates deadlines, which would pass early if its estimate stood still.
-        let serves = self.holder.is_held(now);
-        if let Some((running, mut context, _)) = self.running_with_context(now) {
-            running.duties.count_served_time(&mut context, serves);
-        }
+        self.count_served_time(now);
         if !self.grantor.leads() || self.is_draining {
             return;
         }

@@ -18,7 +18,7 @@ use crate::{
         shard_messages::ShardEvent,
     },
     ids::{Incarnation, NodeId},
-    limits::{CLOCK_STEP, CLOCK_STEP_MOST},
+    limits::{CLOCK_STEP, CLOCK_STEP_MOST, DEADLINE_RESOLUTION},
     state::{
         catalog::{Change, Edit},
         replica::{Command, FeatureLevel, Lane, Outcome, Replica},
@@ -29,8 +29,8 @@ use crate::{
 /// Deleted resources whose remains are removed at once. More would fill the lane that also ends nodes.
 const MAX_PURGES: usize = 8;
 
-/// The shortest time between two steps of the cluster's clock, unless a session ends with the next one. A step does not
-/// count the time until it is applied, so many short steps would make the clock slow.
+/// The shortest time between two steps of the cluster's clock, unless a session ends with the next one. Each step
+/// costs a log entry.
 const MIN_CLOCK_STEP: Duration = Duration::from_secs(1);
 
 /// The leader's duties, and how long this node has served.
@@ -51,7 +51,7 @@ pub(super) struct LeaderDuties {
 /// Whether this node's estimate of the clock agrees with those of the other nodes.
 ///
 /// A new incarnation has missed the time since the last step. A deadline that it set would pass early by that much, when a
-/// node that counted this time takes the next step. Any step resets all estimates, so the node takes one before it serves.
+/// node that counted this time takes the next step. So the node takes a reset step before it serves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Synchronization {
     #[default]
@@ -167,7 +167,7 @@ impl LeaderDuties {
         if self.synchronization == Synchronization::Done {
             return Ok(true);
         }
-        let millis = self.step_millis(from);
+        let millis = Replica::RESET_STEP_MILLIS;
         let command = Command::AdvanceClock { from, millis };
         self.propose(context, Duty::SynchronizeClock, command)?;
         Ok(false)
@@ -240,8 +240,11 @@ impl LeaderDuties {
         } else {
             (serves, context.config.timing.fence_after)
         };
-        self.served
-            .update(context.now, context.state.time(), serves, lease);
+        let missed = self.served.count(context.now, serves, lease);
+        // A node with a lease applies an entry within `stall_after` of its commit, and a commit at any supported latency is faster.
+        let max_carry = context.config.timing.stall_after;
+        let last_reset = context.state.last_clock_reset();
+        (self.served).follow(context.state.time(), last_reset, max_carry);
         let Some(stepped) = context
             .state
             .time()
@@ -255,19 +258,51 @@ impl LeaderDuties {
         }
         let time = stepped + Duration::from_millis(self.served.since(stepped));
         let lasts = context.config.timing.fence_after;
+        let interrupted_until = self.interrupted_until(context, time, missed);
         let is_outdated = |known: ClockEstimate| {
-            known.read(context.now) != time || context.now.since(known.at) >= lasts / 2
+            (known.read(context.now), known.interrupted_until) != (time, interrupted_until)
+                || context.now.since(known.at) >= lasts / 2
         };
         if self.estimate.is_none_or(is_outdated) {
             let estimate = ClockEstimate {
                 time,
                 at: context.now,
                 until: context.now + lasts,
-                interrupted_until: ClusterTime::default(),
+                interrupted_until,
             };
             self.estimate = Some(estimate);
             context.send_to_all_shards(&ShardEvent::Clock(estimate));
         }
+    }
+
+    /// See [`ClockEstimate::interrupted_until`]. `time` is the new estimate, and `missed` the time that it has not counted just now.
+    fn interrupted_until(
+        &self,
+        context: &Context<'_>,
+        time: ClusterTime,
+        missed: Option<Duration>,
+    ) -> ClusterTime {
+        let (state, timing) = (context.state, &context.config.timing);
+        let known = self.estimate.unwrap_or_default();
+        // The shards have dated messages up to this time.
+        let before = known.read(context.now);
+        let latest = if self.synchronization != Synchronization::Done {
+            if state.level() < FeatureLevel::RELEASE_0_7 {
+                // No message has a deadline by the wall clock yet.
+                return known.interrupted_until;
+            }
+            // Estimates may have run until the next step was due, during its commit, and for one more lease.
+            time + CLOCK_STEP + 2 * timing.down_after
+        } else if missed.is_none() && before.since(time) <= DEADLINE_RESOLUTION {
+            return known.interrupted_until;
+        } else if state.nodes().nth(1).is_none() {
+            before
+        } else {
+            // Other nodes may have gone on, and may have been ahead. A longer interruption ends the incarnation.
+            let longest = timing.fence_after + timing.max_pause();
+            before.max(time + missed.unwrap_or_default().min(longest)) + timing.stall_after
+        };
+        known.interrupted_until.max(latest)
     }
 
     fn propose_clock_commands(&mut self, context: &mut Context<'_>) -> Result<(), ProposerFull> {
@@ -306,15 +341,11 @@ impl LeaderDuties {
         let ends = (state.next_end().into_iter().chain(expiry))
             .any(|end| end > time && end <= time + passed);
         let is_due = ends || passed >= self.step_interval(state);
-        let millis = self.step_millis(time);
-        (is_due && millis > 0).then_some((time, millis))
-    }
-
-    /// The length of a step from `time`. A node that has not served yet may have counted nothing, but must still reset
-    /// the others' estimates: as the leader, it dates the wills of a sweep by the clock.
-    fn step_millis(&self, time: ClusterTime) -> u32 {
-        let least = u64::from(self.synchronization != Synchronization::Done);
-        let passed = Duration::from_millis(self.served.since(time).max(least));
-        u32::try_from(passed.min(CLOCK_STEP_MOST).as_millis()).unwrap_or(u32::MAX)
+        // A leader that has not served yet dates the wills of a sweep by the clock, so it must reset the others' estimates.
+        if self.served.is_reset_due() || is_due && self.synchronization != Synchronization::Done {
+            return Some((time, Replica::RESET_STEP_MILLIS));
+        }
+        let millis = u32::try_from(passed.min(CLOCK_STEP_MOST).as_millis()).unwrap_or(u32::MAX);
+        (is_due && millis > Replica::RESET_STEP_MILLIS).then_some((time, millis))
     }
 }

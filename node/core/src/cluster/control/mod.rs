@@ -113,7 +113,7 @@ use crate::{
         replica::{FeatureLevel, Replica, SpaceLimits},
         spools::SpoolLimits,
     },
-    time::{ClusterTime, Moment, Timing, WallClock, WallTime},
+    time::{ClockEstimate, ClusterTime, Moment, Timing, WallClock, WallTime},
 };
 
 /// The settings that control needs.
@@ -334,7 +334,12 @@ impl Control {
 
     /// This node's estimate of the cluster clock; `None` without an incarnation, and before feature level 7.
     pub fn cluster_time(&self, now: Moment) -> Option<ClusterTime> {
-        Some(self.running()?.duties.estimate()?.read(now))
+        Some(self.clock_estimate()?.read(now))
+    }
+
+    /// The estimate that the shards were last given; `None` like [`Self::cluster_time`].
+    pub fn clock_estimate(&self) -> Option<ClockEstimate> {
+        self.running()?.duties.estimate()
     }
 
     /// Commands that wait for their answer.
@@ -557,6 +562,10 @@ impl Control {
                 holder.start(now);
             }
             if let Some(id) = holder.poll(now) {
+                // The shards must know of a pause before the next lease lets them deliver.
+                if holder.has_lapsed() {
+                    running.duties.count_served_time(&mut context, false);
+                }
                 // Renewals are most of the wake-ups of an idle node.
                 if is_alone && running.duties.is_idle(context.state) {
                     holder.postpone(now);

@@ -1,6 +1,6 @@
 //! Removes expired messages from a queue that needs their space or whose space is half full, from feature level 10 on.
 //!
-//! A message that may have been sent stays, since its delivery has begun [MQTT-4.3.3-7]. Elsewhere an expired message costs only
+//! A message that may have been sent stays, since the client may hold its packet identifier [MQTT-4.3.3-7]. Elsewhere an expired message costs only
 //! memory, and the connection skips it.
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -24,7 +24,8 @@ impl PersistentSessions {
         self.window_unit = WindowUnit::Messages;
     }
 
-    /// When the clock has to take a step, so that apply knows that another message has expired.
+    /// When the clock has to take a step, so that apply knows that another message has expired. Its queue can then reuse the
+    /// space, and the message stays expired after a restart with any wall clock.
     pub(crate) fn next_message_expiry(&self) -> Option<ClusterTime> {
         let next = self.held.expiry_after(self.now)?;
         (self.window_unit == WindowUnit::Messages).then_some(next.time())

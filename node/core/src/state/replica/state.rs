@@ -47,6 +47,8 @@ pub struct Replica {
     pub(super) applied: Index,
     pub(super) level: FeatureLevel,
     pub(super) clock: Clock,
+    /// Only for this node's estimate of the clock, so snapshots do not have it.
+    pub(super) last_clock_reset: ClusterTime,
     pub(super) catalog: Catalog,
     pub(super) operations: Operations,
     pub(super) tokens: Tokens,

@@ -18,6 +18,14 @@ use crate::{
 };
 
 impl Replica {
+    /// A step of this length makes every node set its estimate to the clock, whatever it has counted.
+    pub(crate) const RESET_STEP_MILLIS: u32 = 1;
+
+    /// The reading after the last reset step that was applied since the state was loaded.
+    pub(crate) fn last_clock_reset(&self) -> ClusterTime {
+        self.last_clock_reset
+    }
+
     pub(super) fn raise_level(
         &mut self,
         step: &mut CommandContext<'_>,
@@ -62,6 +70,9 @@ impl Replica {
             return Outcome::Unchanged;
         }
         self.clock.time.0 += u64::from(millis);
+        if millis == Self::RESET_STEP_MILLIS {
+            self.last_clock_reset = self.clock.time;
+        }
         self.share_time_with_queues();
         // At most once per period, since a sweep visits every session.
         if from.round_up(CLOCK_STEP) != self.clock.time.round_up(CLOCK_STEP)
