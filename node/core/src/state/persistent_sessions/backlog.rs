@@ -37,6 +37,8 @@ pub struct Backlog {
     pub first: u64,
     /// Below this position, an earlier connection may have sent the messages.
     pub sent: u64,
+    /// Below this position, an earlier connection is known to have sent them, so they no longer expire. At most `sent`.
+    pub begun: u64,
     /// The position of the next message.
     pub next: u64,
     /// SUBSCRIBEs and UNSUBSCRIBEs of the session that the log has answered.

@@ -29,6 +29,7 @@ mod subscription;
 mod subscription_changes;
 mod subscriptions;
 mod tick;
+mod unreported;
 
 #[cfg(test)]
 mod model_test;
@@ -57,6 +58,8 @@ pub(crate) use sessions::SessionStart;
 pub(crate) use sessions::TooManySessions;
 pub use subscription::{PersistentSubscription, SessionNumber};
 pub use subscription_changes::SessionFilters;
+pub(crate) use unreported::UNKNOWN_POSITION;
+pub use unreported::Unreported;
 
 /// How many messages a client may leave unacknowledged, unless its claim asks for more. Apply never drops one of these from a
 /// full queue. With the feature `plant` it is small, so that the few messages of a simulation reach it.

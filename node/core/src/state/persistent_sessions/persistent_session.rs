@@ -10,7 +10,7 @@ use crate::{
     limits::Limits,
     protocol::codec::{PacketId, QoS},
     state::persistent_sessions::{
-        PersistentSubscription, SessionFilters,
+        PersistentSubscription, SessionFilters, Unreported,
         subscription_changes::{Place, SubscriptionChange},
     },
     time::WallTime,
@@ -114,6 +114,8 @@ pub struct PersistentSession {
     pub changes: OrdMap<Place, Arc<SubscriptionChange>>,
     /// Below this position a message may have been sent by an earlier owner: sent again it carries DUP [MQTT-3.3.1-1].
     pub sent: u64,
+    /// The part below `sent` that no connection has reported as sent.
+    pub(super) unreported: Option<Box<Unreported>>,
     /// Packet identifiers of the client's QoS 2 messages that were taken and not released.
     pub received: OrdSet<PacketId>,
     /// When it ends, if it has no connection: by the cluster's clock (see `expiry`), in nanoseconds, and before there was one by time

@@ -20,7 +20,7 @@ use crate::{
         persistent_sessions::{
             Content, ContentReadError, Counts, DeliveryState, Message, PersistentSession,
             PersistentSessions, PersistentSubscription, QueueEntry, SessionLimits, SessionNumber,
-            SessionQueue, WINDOW,
+            SessionQueue, Unreported, WINDOW,
             block::ExtendedBlocks,
             entry::bytes_of,
             persistent_session::DeliveryPaths,
@@ -75,6 +75,8 @@ pub enum Record {
     },
     /// Follows all sessions. From feature level 10 on.
     Delivery(SessionNumber, Arc<DeliveryState>),
+    /// Follows its session. From feature level 11 on.
+    Unreported(SessionNumber, Unreported),
 }
 
 /// A session and its queue, without the entries.
@@ -146,8 +148,12 @@ impl PersistentSessions {
                 expiry_secs,
                 window,
             });
+            let unreported = session.unreported.as_deref();
+            let unreported = unreported.map(|one| Record::Unreported(*number, *one));
             let session = Box::new(RestoredSession::of(session, queue));
-            std::iter::once(Record::RestoredSession(*number, session)).chain(terms)
+            std::iter::once(Record::RestoredSession(*number, session))
+                .chain(terms)
+                .chain(unreported)
         });
         let ended = self.ended.keys().map(|number| Record::Ended(*number));
         let messages = self.messages().map(|message| {
@@ -220,6 +226,15 @@ impl PersistentSessions {
                     is_valid && self.deliveries.insert(number, state).is_none(),
                     "a session has at most one delivery state, whose positions are in order",
                 )?;
+            }
+            Record::Unreported(number, unreported) => {
+                check(
+                    (self.get(number)).is_some_and(|session| unreported.from < session.sent),
+                    "unreported positions are among those that a session may have sent",
+                )?;
+                self.update(number, |session| {
+                    session.unreported = Some(Box::new(unreported));
+                });
             }
             Record::Ended(number) => {
                 let is_new = !self.sessions.contains_key(&number);
@@ -356,6 +371,7 @@ impl PersistentSessions {
             paths: session.paths,
             changes: session.changes,
             sent: session.sent,
+            unreported: None,
             received: session.received,
             expires_at: session.until,
             expiry_secs: None,

@@ -11,7 +11,7 @@ use crate::{
     protocol::codec::PacketId,
     state::persistent_sessions::{
         Backlog, Content, Counts, DeliveryState, Message, PersistentSession, QueueEntry,
-        QueuedFilter, SessionLimits, SessionNumber, SessionQueue,
+        QueuedFilter, SessionLimits, SessionNumber, SessionQueue, UNKNOWN_POSITION,
         block::ExtendedBlocks,
         entry::bytes_of,
         held_messages::{HeldMessages, RemovedReferences},
@@ -50,6 +50,8 @@ pub struct PersistentSessions {
     pub(super) shares_by_login: bool,
     pub(super) deliveries: OrdMap<SessionNumber, Arc<DeliveryState>>,
     pub(super) window_unit: WindowUnit,
+    /// From feature level 11 on; see [`super::Unreported`].
+    pub(super) tracks_unreported: bool,
     /// Messages that expire by this time may be removed.
     pub(super) now: Tick,
     /// How many copies were removed for that since the state was loaded.
@@ -106,7 +108,7 @@ impl PersistentSessions {
 
     /// Gives an existing session to a new connection.
     pub(crate) fn resume(&mut self, number: SessionNumber, limits: SessionLimits) {
-        // The session still has a connection, and it is not known how much that has sent.
+        // The session still has a connection, which reports only at the end of the handover how much it has sent.
         if self
             .get(number)
             .is_some_and(|session| session.expires_at.is_none())
@@ -138,6 +140,7 @@ impl PersistentSessions {
             paths: DeliveryPaths::default(),
             changes: OrdMap::new(),
             sent: 0,
+            unreported: None,
             received: OrdSet::new(),
             expires_at: None,
             expiry_secs: None,
@@ -184,8 +187,8 @@ impl PersistentSessions {
         }
     }
 
-    /// The session has no connection from now on. `sent`: below this position messages may have been sent; `None` if
-    /// nobody can say, which is all that the window allowed.
+    /// The session has no connection from now on. `sent`: the connection has sent the messages below this position;
+    /// `None` if nobody can say, and then it may have sent all that the window allowed.
     pub(crate) fn disconnect(&mut self, number: SessionNumber, sent: Option<u64>) {
         let Some((session, queue)) =
             (self.sessions.get_mut(&number)).zip(self.queues.get_mut(&number))
@@ -193,7 +196,13 @@ impl PersistentSessions {
             return;
         };
         let (session, max) = (Arc::make_mut(session), queue.window_end(self.window_unit));
-        session.sent = session.sent.max(sent.map_or(max, |sent| sent.min(max)));
+        let reported = sent.filter(|sent| *sent != UNKNOWN_POSITION);
+        let reported = reported.map(|sent| sent.min(max));
+        let (begun, sent_before) = (session.begun().max(queue.first()), session.sent);
+        session.sent = sent_before.max(reported.unwrap_or(max));
+        if self.tracks_unreported {
+            session.set_unreported(begun.max(reported.unwrap_or(0)), sent_before);
+        }
         move_end(&mut self.offline, (number, session), Some(NOT_BEGUN));
         queue.fit_window(0, session.sent, self.window_unit);
         if queue.first() == queue.next() {
@@ -538,6 +547,7 @@ impl PersistentSessions {
                 .is_short(self.usage(&session.key.principal.space), self.window_unit),
             first: queue.first(),
             sent: session.sent,
+            begun: session.begun(),
             next: queue.next(),
             answered: session.answered,
             filters: session.paths.are_both().then(|| session.takes()),

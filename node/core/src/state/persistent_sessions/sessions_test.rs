@@ -305,3 +305,48 @@ fn a_full_space_leaves_each_session_its_share() {
     assert!(queues.has_room(other, 5_000, 1));
     assert!(!queues.has_room(other, 5_001, 1));
 }
+
+/// Where delivery is known to have begun, and where it may have.
+fn progress(queues: &PersistentSessions, number: SessionNumber) -> (u64, u64) {
+    let [original, restored] =
+        [queues, &restored(queues)].map(|queues| queues.backlog(number).unwrap());
+    assert_eq!(original.begun, restored.begun);
+    (original.begun, original.sent)
+}
+
+fn connected_with_backlog() -> (PersistentSessions, SessionNumber) {
+    let mut queues = PersistentSessions::default();
+    queues.track_unreported();
+    let number = open(&mut queues, "a", 1);
+    (0..150).for_each(|_| push(&mut queues, number));
+    (queues, number)
+}
+
+#[test]
+fn after_a_handover_only_what_was_reported_counts_as_sent() {
+    let (mut queues, number) = connected_with_backlog();
+    queues.disconnect(number, Some(3));
+    open(&mut queues, "a", 2);
+    for (reported, expected) in [(1, (3, 3)), (5, (5, 5)), (0, (5, WINDOW))] {
+        open(&mut queues, "a", 3);
+        assert_eq!(progress(&queues, number).1, WINDOW);
+        queues.report_sent(number, reported);
+        assert_eq!(progress(&queues, number), expected);
+    }
+}
+
+#[test]
+fn later_connections_confirm_only_their_own_part_of_what_a_failed_node_may_have_sent() {
+    let (mut queues, number) = connected_with_backlog();
+    queues.disconnect(number, None);
+    assert_eq!(progress(&queues, number), (0, WINDOW));
+    open(&mut queues, "a", 2);
+    queues.disconnect(number, Some(2));
+    assert_eq!(progress(&queues, number), (2, WINDOW));
+    open(&mut queues, "a", 3);
+    open(&mut queues, "a", 4);
+    queues.report_sent(number, 4);
+    assert_eq!(progress(&queues, number), (4, WINDOW));
+    queues.disconnect(number, Some(super::UNKNOWN_POSITION));
+    assert_eq!(progress(&queues, number), (4, WINDOW));
+}

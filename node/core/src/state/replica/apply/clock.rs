@@ -97,6 +97,9 @@ impl Replica {
         if self.level >= FeatureLevel::RELEASE_0_6 {
             self.persistent_sessions.set_time(self.clock.time);
         }
+        if self.level >= FeatureLevel::RELEASE_0_7 {
+            self.persistent_sessions.track_unreported();
+        }
     }
 
     /// Lets the time of some sessions, tokens or operations that are older than the clock begin anew. Returns where to

@@ -235,6 +235,10 @@ impl Replica {
             .is_some_and(|former| former.epoch == epoch)
         {
             let now = self.time_of(terms.map(|terms| terms.at));
+            let former = self.former_owners.get(key);
+            if let Some(number) = former.and_then(|former| self.inherited_session(former)) {
+                self.persistent_sessions.report_sent(number, sent);
+            }
             if terms.is_some_and(|terms| terms.expiry_secs == Some(0)) {
                 self.end_inherited_session(step, key, now);
             }
