@@ -12,7 +12,7 @@ from support.slow_syncs import slow_syncs
 pytestmark = pytest.mark.slow
 
 SYNC_SECONDS, WILL_DELAY = 0.15, 10
-# The release of the session, the last step and the will each take a commit. A clock that drops its steps' commits needs twice as long.
+# The release of the session, the last step and the will each take a commit.
 COMMITS_SECONDS = 4
 
 
