@@ -4,7 +4,7 @@
 
 use crate::{
     ids::{Actor, Epoch, SessionKey, SpaceId},
-    protocol::codec::QoS,
+    protocol::{codec::QoS, origin::MessageKind},
     state::{
         data_groups::RemotePartition,
         integrations::{
@@ -152,7 +152,8 @@ impl Replica {
             is_retained: will.is_retained,
             body: will.body.at(now),
             ..self.record_of(key)
-        };
+        }
+        .arrived(self.will_time(now), MessageKind::Live, None);
         self.forward(step, key, &record, now, |integration| {
             integration.takes(record.topic)
         });

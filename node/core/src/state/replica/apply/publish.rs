@@ -84,10 +84,11 @@ impl Replica {
         if is_resend && self.level >= FeatureLevel::MQTT5 {
             return Outcome::Unchanged;
         }
-        // A node that has just started may have a stale estimate of the clock.
+        // Earlier levels start the interval here, so the time in which a full queue held the message does not count.
         let restarted = message
             .body
             .expiry()
+            .filter(|expiry| !expiry.has_wall())
             .map(|_| message.body.published_at(self.clock.time));
         let body = restarted.as_ref().unwrap_or(&message.body);
         let is_retained = *path == DeliveryPath::Retain

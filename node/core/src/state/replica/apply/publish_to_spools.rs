@@ -7,7 +7,12 @@ use std::collections::BTreeMap;
 
 use crate::{
     ids::SessionKey,
-    protocol::{body::Body, codec::QoS, origin::MessageKind, reason::DropReason},
+    protocol::{
+        body::{Body, Expiry},
+        codec::QoS,
+        origin::MessageKind,
+        reason::DropReason,
+    },
     state::{
         integrations::IntegrationRecord,
         replica::{
@@ -27,7 +32,12 @@ impl Replica {
         client: Option<&SessionKey>,
         stamp: &SpoolStamp,
     ) {
-        let (at, time, site) = (stamp.at.0, self.time_of(Some(stamp.at.1)), message.site());
+        let (at, site) = (stamp.at.0, message.site());
+        // A record's expiry counts from its time, which must therefore include the wait for the log.
+        let time = match body.expiry().is_some_and(Expiry::has_wall) {
+            true => stamp.at.1,
+            false => self.time_of(Some(stamp.at.1)),
+        };
         let mut now = MessageTime::from(time);
         if self.level >= FeatureLevel::RELEASE_0_7 {
             now.wall = at;

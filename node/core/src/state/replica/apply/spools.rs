@@ -162,7 +162,7 @@ impl Replica {
                 *step.will_copy_bytes -= copied;
                 let record = SpoolRecord {
                     time,
-                    wall: crate::time::WallTime::default(),
+                    wall: self.will_time(time).wall,
                     key: SpoolRecord::key_of(topic, &key.client_id.0),
                     qos: will.qos,
                     is_retained: will.is_retained,

@@ -15,7 +15,7 @@ use crate::{
         },
         retained::RetainedMessage,
     },
-    time::ClusterTime,
+    time::{ClusterTime, MessageTime},
 };
 
 /// A command publishes no further will once it has put this many messages into queues.
@@ -38,6 +38,28 @@ impl WillBudget {
 }
 
 impl Replica {
+    /// Whether a command about this session may publish a will that expires. That command has to carry the wall clock.
+    pub(crate) fn has_expiring_will(&self, key: &SessionKey) -> bool {
+        let expires = |will: &StoredWill| will.body.expiry().is_some();
+        let delayed = || {
+            self.delayed_wills
+                .get(self.persistent_sessions.number(key)?)
+        };
+        self.level >= FeatureLevel::RELEASE_0_7
+            && ((self.owners.get(key))
+                .is_some_and(|owner| owner.will.as_deref().is_some_and(expires))
+                || delayed().is_some_and(|delayed| expires(&delayed.will)))
+    }
+
+    /// When a will is published, by both clocks from feature level 11 on.
+    pub(super) fn will_time(&self, now: ClusterTime) -> MessageTime {
+        let mut time = MessageTime::from(now);
+        if self.level >= FeatureLevel::RELEASE_0_7 {
+            time.wall = self.integrations.wall_clock();
+        }
+        time
+    }
+
     pub(super) fn will_budget(&self) -> WillBudget {
         let end = self.persistent_sessions.counts().queued + QUEUED_PER_COMMAND;
         WillBudget {
@@ -163,7 +185,7 @@ impl Replica {
         let message = Delivery {
             space: key.principal.space,
             topic: will.topic.clone(),
-            body: will.body.published_at(now),
+            body: will.body.published_at(self.will_time(now)),
             qos: will.qos,
             is_retained: will.is_retained,
             publisher: None,
