@@ -107,7 +107,7 @@ impl Sub<Duration> for Moment {
     }
 }
 
-/// The wall clock of a node, as an offset from its [`Moment`]s. It only dates CONNECTs, presence changes, and messages for integrations.
+/// The wall clock of a node, as an offset from its [`Moment`]s. It dates CONNECTs, presence changes and messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WallClock {
     offset_ms: i64,
@@ -178,6 +178,11 @@ pub struct MessageTime {
     pub interrupted_until: ClusterTime,
 }
 
+impl MessageTime {
+    /// The value of [`Self::interrupted_until`] while the estimate stands still.
+    pub const STILL_INTERRUPTED: ClusterTime = ClusterTime(u64::MAX);
+}
+
 impl From<ClusterTime> for MessageTime {
     fn from(cluster: ClusterTime) -> Self {
         Self {
@@ -211,7 +216,11 @@ impl ClockEstimate {
         MessageTime {
             cluster: self.read(now),
             wall,
-            interrupted_until: self.interrupted_until,
+            // After a pause, a shard can run before control has told it of the interruption.
+            interrupted_until: match now > self.until {
+                true => MessageTime::STILL_INTERRUPTED,
+                false => self.interrupted_until,
+            },
         }
     }
 }

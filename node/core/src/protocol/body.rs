@@ -50,6 +50,14 @@ pub enum Remaining {
     Expired,
 }
 
+/// Tells when messages that were found withheld have to be judged again, without keeping them.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct WithheldBound {
+    /// The last of their deadlines.
+    wall: WallTime,
+    interrupted_until: ClusterTime,
+}
+
 /// A borrowed message body.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct BodyRef<'a> {
@@ -154,6 +162,11 @@ impl Expiry {
         Duration::from_secs(seconds.max(1).into())
     }
 
+    /// Whether its publisher's node gave it both deadlines, as from feature level 11 on.
+    pub(crate) fn has_wall(self) -> bool {
+        self.wall != WallTime::default()
+    }
+
     /// Whether either clock calls it expired.
     pub(crate) fn is_over(self, now: impl Into<MessageTime>) -> bool {
         self.left(now.into()).is_zero()
@@ -182,10 +195,23 @@ impl Expiry {
     fn left(self, now: MessageTime) -> Duration {
         let left = self.at.since(now.cluster);
         let was_interrupted = self.at <= now.interrupted_until + Self::interval(self.seconds);
-        match was_interrupted && self.wall != WallTime::default() {
+        match was_interrupted && self.has_wall() {
             true => left.min(self.wall.since(now.wall)),
             false => left,
         }
+    }
+}
+
+impl WithheldBound {
+    pub(crate) fn add(&mut self, expiry: Expiry, now: MessageTime) {
+        if expiry.remaining(now) == Remaining::Withheld {
+            self.wall = self.wall.max(expiry.wall);
+            self.interrupted_until = self.interrupted_until.max(now.interrupted_until);
+        }
+    }
+
+    pub(crate) fn is_outdated(self, now: MessageTime) -> bool {
+        now.wall < self.wall || now.interrupted_until < self.interrupted_until
     }
 }
 
@@ -325,6 +351,51 @@ mod tests {
         let at_once = Expiry::new(ClusterTime(5), 0);
         assert!(!at_once.is_over(ClusterTime(5)));
         assert_eq!(at_once.seconds_left(ClusterTime(5)), 0);
+    }
+
+    fn time(cluster_secs: u64, wall_secs: i64, interrupted_secs: u64) -> MessageTime {
+        MessageTime {
+            cluster: ClusterTime(cluster_secs * 1_000),
+            wall: WallTime(wall_secs * 1_000_000_000),
+            interrupted_until: ClusterTime(interrupted_secs * 1_000),
+        }
+    }
+
+    #[test]
+    fn the_wall_clock_judges_only_after_an_interruption_and_never_extends() {
+        let expiry = Expiry::new(time(100, 5_000, 0), 10);
+        for (now, remaining) in [
+            (time(102, 9_000, 99), Remaining::Seconds(8)),
+            (time(102, 5_007, 100), Remaining::Seconds(3)),
+            (time(102, 5_010, 100), Remaining::Withheld),
+            (time(102, 1, 100), Remaining::Seconds(8)),
+            (time(110, 1, 100), Remaining::Expired),
+        ] {
+            assert_eq!(expiry.remaining(now), remaining, "{now:?}");
+        }
+        let without_wall = Expiry::new(ClusterTime(100_000), 10);
+        let now = time(102, 9_000, 100);
+        assert_eq!(without_wall.remaining(now), Remaining::Seconds(8));
+    }
+
+    #[test]
+    fn only_a_deadline_by_the_wall_clock_changes_the_stored_bytes() {
+        let expiry = |wall| Expiry {
+            at: ClusterTime(5),
+            seconds: 7,
+            wall: WallTime(wall),
+        };
+        for (expiry, bytes) in [
+            (None, &[0_u8, 0][..]),
+            (Some(expiry(0)), &[0, 1, 5, 7][..]),
+            (Some(expiry(3)), &[0, 2, 5, 7, 6][..]),
+        ] {
+            let properties = Bytes::new();
+            let metadata = Metadata { properties, expiry };
+            let stored: Vec<u8> = postcard::serialize_with_flavor(&metadata, Vec::new()).unwrap();
+            assert_eq!(stored, bytes);
+            assert_eq!(postcard::from_bytes::<Metadata>(bytes).unwrap(), metadata);
+        }
     }
 
     #[test]

@@ -26,6 +26,7 @@ mod thin_vec;
 mod topic_aliases;
 mod unacked;
 mod unanswered_publishes;
+mod withheld_messages;
 
 pub use connect_options::ConnectOptions;
 pub use control_packet::{Acceptance, ControlPacket};

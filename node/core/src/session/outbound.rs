@@ -22,7 +22,7 @@ use crate::{
         SkippedCounts, UnackedMessages, packet_writer::PUMP_BYTES, retained_cursor::NextMatch,
     },
     state::catalog::{Catalog, Permissions},
-    time::{ClusterTime, Moment},
+    time::{MessageTime, Moment},
 };
 
 /// An empty queue keeps its memory if it has room for at most this many packets.
@@ -294,7 +294,7 @@ impl Outbound {
     pub(crate) fn pump(
         &mut self,
         (catalog, permissions): (Option<&Catalog>, Option<&Permissions>),
-        time: ClusterTime,
+        time: MessageTime,
         pool: &mut Pool,
     ) -> DeliveredCounts {
         let mut counts = DeliveredCounts::default();
@@ -384,7 +384,7 @@ impl Outbound {
     fn pump_packet(
         &mut self,
         waiting: WaitingPacket,
-        time: ClusterTime,
+        time: MessageTime,
         pool: &mut Pool,
     ) -> PumpOutcome {
         let WaitingPacket::Packet {
@@ -425,7 +425,7 @@ impl Outbound {
         mut cursor: Box<Cursor>,
         (catalog, permissions): (Option<&Catalog>, Option<&Permissions>),
         budget: &mut usize,
-        time: ClusterTime,
+        time: MessageTime,
         pool: &mut Pool,
     ) -> PumpOutcome {
         if *budget == 0 {

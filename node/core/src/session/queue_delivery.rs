@@ -6,7 +6,10 @@
 
 use crate::{
     ids::LogPosition,
-    protocol::codec::{PacketId, QoS, ReasonCode},
+    protocol::{
+        body::{Expiry, Remaining},
+        codec::{PacketId, QoS, ReasonCode},
+    },
     session::{
         Contents, ControlPacket, MissingContents, OutgoingPublish, PacketWriter, Pool, SessionBug,
         SkippedCounts, Subscription, UnackedMessages,
@@ -15,14 +18,15 @@ use crate::{
         queue_order::{QueueOrder, SendTime},
         sent_window::{DeliveryStep, SentWindow},
         suspension::{ReadAccess, Suspension, Widening},
+        withheld_messages::WithheldMessages,
     },
     state::{
         catalog::TopicForm,
         injected_bug::InjectedBug,
-        persistent_sessions::{Backlog, Content, QueueEntry, SessionFilters},
+        persistent_sessions::{Backlog, Content, QueueEntry, SessionFilters, WINDOW},
         replica::SessionUpdate,
     },
-    time::{ClusterTime, Moment},
+    time::{ClusterTime, MessageTime, Moment},
 };
 
 /// The highest packet identifier of the queue in a connection with groups, so that a late acknowledgement of a group's message
@@ -93,6 +97,7 @@ pub(crate) struct QueueDelivery {
     /// Which messages the queue takes; see [`Backlog::filters`].
     filters: Option<SessionFilters>,
     suspension: Option<Box<Suspension>>,
+    withheld: Option<Box<WithheldMessages>>,
     planted: InjectedBug<SessionBug>,
 }
 
@@ -146,6 +151,7 @@ impl QueueDelivery {
             fetched: FetchedContents::default(),
             filters: backlog.filters.take(),
             suspension: None,
+            withheld: None,
             planted,
             backlog: Some(Box::new(backlog)),
         }
@@ -183,9 +189,20 @@ impl QueueDelivery {
         self.backlog.is_some()
     }
 
-    /// Whether the client has acknowledged all that there is.
+    /// The expiry of the withheld message at which the last [`Self::pump`] stopped.
+    #[inline]
+    pub(crate) fn withheld_expiry(&self) -> Option<Expiry> {
+        Some(self.withheld.as_ref()?.first()?.1)
+    }
+
+    /// Whether [`Self::pump`] has to be called again, to search on behind a withheld message.
+    pub(crate) fn is_searching(&self) -> bool {
+        self.withheld.as_ref().is_some_and(|one| one.is_searching)
+    }
+
+    /// Whether the client has acknowledged all that it can get.
     pub(crate) fn is_drained(&self) -> bool {
-        self.backlog.is_none() && self.sent.is_empty()
+        (self.backlog.is_none() || self.withheld_expiry().is_some()) && self.sent.is_empty()
     }
 
     /// As [`Self::is_drained`], but acknowledgements may still be deferred.
@@ -223,6 +240,8 @@ impl QueueDelivery {
         self.answered = backlog.answered;
         self.is_short = backlog.is_short;
         self.is_full = backlog.is_full;
+        // Withheld messages fill the queue through no fault of the client.
+        self.came_to_full |= self.withheld_expiry().is_some();
         self.came_to_full &= !backlog.is_short;
         let has_let_fill = backlog.is_full && !self.came_to_full;
         self.consumed = backlog.first;
@@ -423,7 +442,7 @@ impl QueueDelivery {
         (writer, shared): (&mut PacketWriter, &UnackedMessages),
         pool: &mut Pool,
         live: &[Subscription],
-        time: ClusterTime,
+        time: MessageTime,
         access: impl Fn(TopicForm, &str) -> ReadAccess,
     ) -> SentCounts {
         let mut pumped = SentCounts::default();
@@ -443,6 +462,7 @@ impl QueueDelivery {
             }
             is_known
         });
+        let withheld = self.withheld.as_mut().and_then(|one| one.resume(time));
         let is_rewinding = self.suspension.is_some() && !self.rewind();
         while writer.len() < PUMP_BYTES && self.renumbering.is_none() && !is_rewinding {
             let Some((position, entry)) = backlog.at_or_after(self.next) else {
@@ -451,7 +471,8 @@ impl QueueDelivery {
             let is_held = self.held_from.is_some_and(|from| position >= from);
             if is_held && !entry.is_received && !is_of(live, &entry)
                 || self.order.holds(entry.message.number())
-                || (self.suspension.as_ref()).is_some_and(|one| one.is_stopped_at(position, time))
+                || (self.suspension.as_ref())
+                    .is_some_and(|one| one.is_stopped_at(position, time.cluster))
             {
                 break;
             }
@@ -465,6 +486,10 @@ impl QueueDelivery {
                 DeliveryStep::Pubcomp
             } else if is_over(self.queued_before, position, &entry) {
                 DeliveryStep::Nothing
+            } else if let Some(first) = withheld.filter(|(first, _)| *first == position)
+                && !self.drops_withheld(first, &entry, &backlog, time)
+            {
+                break;
             } else {
                 if entry.qos != QoS::AtMostOnce && (!self.has_room(shared) || shared.contains(id)) {
                     break;
@@ -486,16 +511,23 @@ impl QueueDelivery {
                 };
                 let dup = position < sent_before;
                 let access = access(entry.form, content.topic.as_str());
-                if !dup
-                    && content.body.is_expired(time)
+                // Expiry does not apply once delivery may have begun [MQTT-4.3.3-7].
+                if let Some(expiry) = content.body.expiry()
+                    && !dup
+                    && expiry.is_over(time)
                     && !planted.has(SessionBug::ExpiredDelivered)
                 {
-                    // Expiry does not apply once delivery may have begun [MQTT-4.3.3-7].
+                    if expiry.remaining(time) == Remaining::Withheld
+                        && !self.drops_withheld((position, expiry), &entry, &backlog, time)
+                    {
+                        break;
+                    }
                     pumped.skipped.expired += 1;
                     DeliveryStep::Nothing
                 } else if access != ReadAccess::Allowed {
                     let message = (position, entry.qos);
-                    match self.pass_unreadable(access, &backlog, message, time, &mut pumped) {
+                    match self.pass_unreadable(access, &backlog, message, time.cluster, &mut pumped)
+                    {
                         Some(awaits) => awaits,
                         None => break,
                     }
@@ -532,6 +564,26 @@ impl QueueDelivery {
             self.backlog = Some(backlog);
         }
         pumped
+    }
+
+    /// Whether a message that only the wall clock calls expired is dropped. Otherwise the queue has to stop in front of it.
+    #[cold]
+    fn drops_withheld(
+        &mut self,
+        message: (u64, Expiry),
+        entry: &QueueEntry,
+        backlog: &Backlog,
+        time: MessageTime,
+    ) -> bool {
+        // A full queue may hold the publisher of the message that would overtake, so it drops its oldest one.
+        let makes_room = backlog.is_full && self.sent.is_empty();
+        let blocks_parked = self.order.parked_until >= Some(entry.message.number());
+        let queued_before = self.queued_before;
+        let is_over = |position, entry: &QueueEntry| is_over(queued_before, position, entry);
+        let withheld = self.withheld.get_or_insert_default();
+        makes_room
+            || blocks_parked
+            || withheld.is_overtaken(message, (backlog, &mut self.fetched), time, is_over)
     }
 
     /// Withholds or drops a message that the client may not read. `None` if the queue has to stop in front of it.
@@ -585,6 +637,8 @@ impl QueueDelivery {
             };
             suspension.passed_below = suspension.passed_below.max(self.next);
             self.next = first;
+            // Its search began behind these messages.
+            self.withheld = None;
         }
         suspension.is_rewinding = false;
         true
@@ -642,9 +696,14 @@ impl QueueDelivery {
     /// The messages whose contents are to be read back, if the last pump missed one.
     pub(crate) fn poll_fetch(&mut self) -> Option<MissingContents> {
         let backlog = self.backlog.as_ref()?;
-        let mut next = self.next;
+        let search = self.withheld.as_ref().filter(|one| one.first().is_some());
+        let mut next = search.map_or(self.next, |search| search.searched_below);
+        let most = search.map_or(usize::MAX, |_| WINDOW as usize);
         let ahead = std::iter::from_fn(|| {
-            let (position, entry) = backlog.at_or_after(next)?;
+            let (position, entry) = match search {
+                None => backlog.at_or_after(next)?,
+                Some(_) => backlog.at_or_beyond_window(next)?,
+            };
             next = position + 1;
             Some((position, entry))
         });
@@ -652,6 +711,7 @@ impl QueueDelivery {
         // lets the pump go on.
         let mut is_first = true;
         let ahead = ahead
+            .take(most)
             .filter(|(at, entry)| !entry.is_received && !is_over(self.queued_before, *at, entry))
             .filter(|(_, entry)| std::mem::take(&mut is_first) || entry.message.is_on_disk());
         self.fetched

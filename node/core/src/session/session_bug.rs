@@ -16,6 +16,8 @@ pub enum SessionBug {
     WayByTables,
     /// A queued message is sent although it has expired.
     ExpiredDelivered,
+    /// The time in which the cluster clock stood still does not count towards the expiry of messages.
+    OutageNotCounted,
     /// What a member of a group leaves unacknowledged counts as done.
     DepartedMemberLoses,
     /// A group's progress covers all offsets up to the last acknowledged one.

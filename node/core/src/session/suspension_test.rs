@@ -105,7 +105,9 @@ impl Reader {
             _ => ReadAccess::Allowed,
         };
         let (output, pool) = ((&mut writer, &shared), &mut Pool::default());
-        let pumped = self.delivery.pump(output, pool, &[], self.time, access);
+        let pumped = self
+            .delivery
+            .pump(output, pool, &[], self.time.into(), access);
         self.dropped += pumped.skipped.unreadable;
         let bytes = Vec::from_iter(writer.output().chunks().flatten().copied());
         let (mut rest, mut sent) = (&bytes[..], Vec::new());

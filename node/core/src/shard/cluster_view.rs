@@ -13,8 +13,9 @@ use crate::{
     },
     ids::{Incarnation, LogPosition, NodeSet, NodeSlot, ShardId, ShardSet, SpaceId},
     protocol::codec::QoS,
-    state::{catalog::Catalog, replica::FeatureLevel, spools::SpoolId},
-    time::{ClockEstimate, MessageTime, Moment, WallClock, WallTime},
+    session::SessionBug,
+    state::{catalog::Catalog, injected_bug::InjectedBug, replica::FeatureLevel, spools::SpoolId},
+    time::{ClockEstimate, ClusterTime, MessageTime, Moment, WallClock, WallTime},
 };
 
 /// The other shards of this node, and the other nodes, that a message goes to.
@@ -92,6 +93,7 @@ pub(super) struct ClusterView {
     pub(super) siblings: ShardSet,
     pub(super) clock: ClockEstimate,
     pub(super) wall_clock: WallClock,
+    pub(super) bug: InjectedBug<SessionBug>,
     lease: lease::LeaseEnd,
     service: Service,
     /// Nodes whose links are above [`crate::limits::LINK_QUEUE_BYTES`].
@@ -111,6 +113,7 @@ impl ClusterView {
             siblings: ShardSet(all).without(id),
             clock: ClockEstimate::default(),
             wall_clock: WallClock::default(),
+            bug: InjectedBug::default(),
             lease,
             service: Service::Stopped,
             congested: NodeSet::default(),
@@ -125,7 +128,11 @@ impl ClusterView {
             true => self.wall_clock.read(now),
             false => WallTime::default(),
         };
-        self.clock.message_time(now, wall)
+        let mut time = self.clock.message_time(now, wall);
+        if self.bug.has(SessionBug::OutageNotCounted) {
+            time.interrupted_until = ClusterTime::default();
+        }
+        time
     }
 
     /// Whether anything may leave the node: it has a lease.

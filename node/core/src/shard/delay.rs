@@ -46,7 +46,7 @@ impl Shard {
             self.counters.dropped(DropReason::Qos0Slow, 1);
             return false;
         }
-        let time = self.cluster.clock.read(now);
+        let time = self.cluster.message_time(now);
         waiting.push(DelayedMessage::new((message, source), alias, payload, time));
         let is_slow = waiting.is_above_soft_bound(&self.settings.limits);
         message.qos != QoS::AtMostOnce && is_slow && connection.is_waited_for()
@@ -66,7 +66,7 @@ impl Shard {
         };
         let (parked, time) = (
             &mut self.schedule.parked_messages,
-            self.cluster.clock.read(now),
+            self.cluster.message_time(now),
         );
         parked.push(
             slot,
@@ -75,7 +75,9 @@ impl Shard {
         if let Some(queue) = &mut connection.persistent {
             queue.order.parked_until.get_or_insert(source.last_message);
         }
-        if parked.is_full(slot, &self.settings.limits) {
+        // A parked message overtakes withheld ones.
+        if parked.is_full(slot, &self.settings.limits) || self.schedule.withheld.contains_key(&slot)
+        {
             self.schedule.reading_retained.push(slot);
         }
     }
@@ -170,7 +172,7 @@ impl Shard {
         else {
             return self.counters.dropped(DropReason::SessionEnded, 1);
         };
-        let time = self.cluster.clock.read(now);
+        let time = self.cluster.message_time(now);
         if late.body.is_expired(time) {
             return self.counters.dropped(DropReason::Expired, 1);
         }

@@ -144,7 +144,7 @@ impl Shard {
         let Some(space) = self.subscriptions.space_number(&delivery.space) else {
             return;
         };
-        let time = self.cluster.clock.read(now);
+        let time = self.cluster.message_time(now);
         if delivery.body.is_expired(time) {
             // A queue may still send it, since the estimate of the clock can go back.
             if delivery.is_retained && delivery.qos != QoS::AtMostOnce {
@@ -279,9 +279,14 @@ impl Shard {
                 head: &packet.head,
                 id_at: packet.id_at as usize,
                 payload,
-                expiry: expiry.map(|seconds| Expiry::new(self.cluster.clock.read(now), seconds)),
+                expiry: expiry.map(|seconds| Expiry::new(self.cluster.message_time(now), seconds)),
             };
-            let outcome = match is_backed_up {
+            // The write buffer waits for the lease, and nothing expires in it.
+            let awaits_lease = expiry.is_some() && self.cluster.is_paused(now);
+            if awaits_lease {
+                self.schedule.was_paused = true;
+            }
+            let outcome = match is_backed_up || awaits_lease {
                 true => outbound.send_later(&encoded, &mut packet.shared_head),
                 false => outbound.send(&encoded, &mut packet.shared_head, &mut self.buffers),
             };

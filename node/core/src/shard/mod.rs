@@ -71,6 +71,7 @@ mod tap;
 mod timers;
 mod topic_subscribers;
 mod unread_output;
+mod withheld;
 
 #[cfg(test)]
 mod alias_test;
@@ -129,6 +130,8 @@ mod serving_test;
 #[cfg(test)]
 mod session_changes_test;
 #[cfg(test)]
+mod sites_test;
+#[cfg(test)]
 mod stalled_clients_test;
 #[cfg(test)]
 mod subscribe_test;
@@ -136,6 +139,8 @@ mod subscribe_test;
 mod test_packets;
 #[cfg(test)]
 mod test_rig;
+#[cfg(test)]
+mod withheld_test;
 
 use crate::{
     cluster::{
@@ -282,6 +287,7 @@ impl Shard {
     #[cfg(any(test, feature = "plant"))]
     pub fn plant(&mut self, plant: crate::session::SessionBug) {
         self.settings.injected_bug = crate::state::injected_bug::InjectedBug::new(plant);
+        self.cluster.bug = self.settings.injected_bug;
     }
 
     /// What is to be carried out.
@@ -331,8 +337,8 @@ impl Shard {
     pub fn handle_event(&mut self, now: Moment, event: ShardEvent) {
         match event {
             ShardEvent::AdoptTable(table) => self.adopt(now, &table),
-            ShardEvent::Clock(estimate) => self.cluster.clock = estimate,
-            ShardEvent::WallClock(clock) => self.cluster.wall_clock = clock,
+            ShardEvent::Clock(estimate) => self.handle_clock(now, estimate),
+            ShardEvent::WallClock(clock) => self.handle_wall_clock(clock),
             ShardEvent::Serve(_) => {
                 self.cluster.serve();
                 self.wake_consumers();

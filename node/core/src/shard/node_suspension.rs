@@ -21,6 +21,9 @@ impl Shard {
         for slot in self.connections.slots() {
             if let Some(connection) = self.connections.get_mut(slot) {
                 connection.handle_suspension(now, span);
+                if connection.outbound.waiting() > 0 {
+                    self.schedule.reading_retained.push(slot);
+                }
             }
         }
     }

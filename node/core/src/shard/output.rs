@@ -89,7 +89,7 @@ impl Shard {
         };
         let delivered = connection.outbound.pump(
             (catalog, permissions),
-            self.cluster.clock.read(now),
+            self.cluster.message_time(now),
             &mut self.buffers,
         );
         self.counters.skipped(delivered.skipped);

@@ -8,7 +8,7 @@ use crate::{
     protocol::codec::QoS,
     session::{AwaitedAck, ConnectOptions, Outbound, Pool, QueueDelivery, ReadAccess},
     state::{injected_bug::InjectedBug, persistent_sessions::Backlog},
-    time::ClusterTime,
+    time::MessageTime,
 };
 
 const WINDOW: u16 = 8;
@@ -42,7 +42,7 @@ fn a_client_that_acknowledges_nothing_gets_a_full_window_wherever_the_identifier
             }
             assert!(taken.iter().all(|id| outbound.unacked().contains(*id)));
 
-            let (output, time) = (outbound.writer_and_unacked(), ClusterTime::default());
+            let (output, time) = (outbound.writer_and_unacked(), MessageTime::default());
             let sent = queue.pump(output, &mut Pool::default(), &[], time, |_, _| {
                 ReadAccess::Allowed
             });
@@ -98,7 +98,7 @@ fn the_queue_waits_for_an_identifier_that_a_message_of_a_group_has_kept() {
     let mut outbound = outbound_at(3);
     let kept = outbound.unacked().take(QOS).unwrap();
     let mut pump = |outbound: &mut Outbound| {
-        let (output, time) = (outbound.writer_and_unacked(), ClusterTime::default());
+        let (output, time) = (outbound.writer_and_unacked(), MessageTime::default());
         let sent = queue.pump(output, &mut Pool::default(), &[], time, |_, _| {
             ReadAccess::Allowed
         });

@@ -340,7 +340,7 @@ impl Shard {
         let live = &connection.subscriptions;
         let (output, time) = (
             connection.outbound.writer_and_unacked(),
-            self.cluster.clock.read(now),
+            self.cluster.message_time(now),
         );
         let (principal, rules) = (
             connection.key.principal,
@@ -372,6 +372,12 @@ impl Shard {
         };
         let pumped = persistent.pump(output, &mut self.buffers, live, time, access);
         self.counters.skipped_stored(pumped.skipped, &principal);
+        if let Some(expiry) = persistent.withheld_expiry() {
+            self.schedule.withheld.insert(slot, expiry);
+            if persistent.is_searching() {
+                self.schedule.reading_retained.push(slot);
+            }
+        }
         let wanted = persistent.poll_fetch();
         for (qos, messages) in pumped.published.into_iter().enumerate() {
             self.counters.delivered(qos, messages);

@@ -11,6 +11,7 @@ use std::{
 
 use crate::{
     ids::SpaceId,
+    protocol::body::Expiry,
     shard::{
         connection::ConnectionRef, deferred_acks::DeferredAcks, delayed_releases::DelayedReleases,
         parked_messages::ParkedMessages, revocation::Rechecks, slot_queue::SlotQueue,
@@ -42,6 +43,8 @@ pub(super) struct Schedule {
     pub(super) handover_checks: VecDeque<(Moment, Moment, ConnectionRef)>,
     /// Connections that are to get more retained or parked messages.
     pub(super) reading_retained: SlotQueue,
+    /// Connections whose queue has stopped at a withheld message, with its expiry.
+    pub(super) withheld: BTreeMap<u32, Expiry>,
     pub(super) rechecks: Rechecks,
     pub(super) subscribe_steps: SubscribeSteps,
     /// Connections whose next publish needs a link that takes no more, or the next round of appends.
@@ -69,6 +72,7 @@ impl Schedule {
             handovers: VecDeque::new(),
             handover_checks: VecDeque::new(),
             reading_retained: SlotQueue::default(),
+            withheld: BTreeMap::new(),
             rechecks: Rechecks::default(),
             subscribe_steps: SubscribeSteps::default(),
             waiting_for_link: Vec::new(),
@@ -106,6 +110,7 @@ impl Schedule {
     /// closed.
     pub(super) fn clear_lists(&mut self) {
         self.reading_retained.clear();
+        self.withheld.clear();
         self.waiting_for_link.clear();
         self.held_publishers.clear();
         self.delayed_messages.clear();

@@ -192,7 +192,7 @@ impl Shard {
             let shared = GroupPublish {
                 space: message.space,
                 topic: message.topic.as_str(),
-                body: message.body.at(self.cluster.clock.read(now)),
+                body: message.body.at(self.cluster.message_time(now)),
                 qos: message.qos,
                 is_retained: message.path == DeliveryPath::Retain,
                 source,

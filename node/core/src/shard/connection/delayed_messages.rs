@@ -12,7 +12,7 @@ use crate::{
     protocol::{body::Body, codec::QoS},
     session::SendTime,
     state::catalog::TopicForm,
-    time::ClusterTime,
+    time::MessageTime,
 };
 
 /// What subscription options need to know of a message. Links carry neither: retained messages go by the log, and a
@@ -56,7 +56,7 @@ impl DelayedMessage {
         (message, source): (&Message<'_>, MessageSource),
         alias: &str,
         payload: Option<&Bytes>,
-        time: ClusterTime,
+        time: MessageTime,
     ) -> Self {
         Self {
             space: message.space,
@@ -69,7 +69,7 @@ impl DelayedMessage {
         }
     }
 
-    pub(in crate::shard) fn message(&self, time: ClusterTime) -> Message<'_> {
+    pub(in crate::shard) fn message(&self, time: MessageTime) -> Message<'_> {
         Message {
             space: self.space,
             topic: &self.topic,

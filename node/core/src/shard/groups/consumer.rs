@@ -1,6 +1,6 @@
 //! The consumer of a group's partition: it gives each record to one member, and collects the acknowledgements.
 //!
-//! - A record that was read is unacknowledged at one member, parked, or done.
+//! - A record that was read is unacknowledged at one member, parked, withheld, or done.
 //! - A member's credit returns only when the log has its acknowledgements. So a new consumer, which starts from the
 //!   log's progress, repeats at most one window of each member.
 //! - Where order is kept, the unacknowledged records of one key are all at one member, and later ones are parked until
@@ -16,11 +16,14 @@ use std::{
 
 use crate::{
     limits::CHUNK_BYTES,
-    protocol::{codec::QoS, reason::DropReason, topic::HashKey},
+    protocol::{body::Remaining, codec::QoS, reason::DropReason, topic::HashKey},
     session::SessionBug,
     shard::{
         counters::Counters,
-        groups::envelope::{self, Channel, Header, Kind, ShardAddress},
+        groups::{
+            envelope::{self, Channel, Header, Kind, ShardAddress},
+            withheld_records::WithheldRecords,
+        },
     },
     state::{
         data_groups::{KeyReports, RemainingKeys, SwitchRole},
@@ -28,7 +31,7 @@ use crate::{
         injected_bug::InjectedBug,
         spools::{Partition, PartitionId, SpoolReader, SpoolRecord},
     },
-    time::{ClusterTime, Moment},
+    time::{MessageTime, Moment},
 };
 
 /// The consumers of a shard divide this among them: see [`Dispatch::share`].
@@ -43,6 +46,8 @@ const ENVELOPE_BYTES: usize = 64 * 1024;
 const PACKET_OVERHEAD: u32 = 16;
 /// Each run of records that is left behind costs memory, and time in apply. Beyond this many the group waits.
 const MAX_GAPS: usize = 65_536;
+/// No further withheld records are dropped while so many offsets wait for the log.
+const MAX_DONE: usize = 16_384;
 
 #[derive(Debug)]
 pub(super) struct Consumer {
@@ -67,6 +72,9 @@ pub(super) struct Consumer {
     /// Such records were left in the spool, so the reader has to start again when a member can take them.
     has_skipped: bool,
     parked_bytes: usize,
+    withheld: WithheldRecords,
+    /// The highest offset that was sent. It has overtaken the withheld records below it.
+    last_sent: u64,
     /// Offsets that the log has not been told of.
     done: Vec<u64>,
     /// An offset of the progress that the log has not applied yet. There is one at a time, so load makes them larger.
@@ -121,8 +129,10 @@ struct Recipient {
 /// What one call of [`Consumer::dispatch`] works with.
 pub(super) struct Dispatch<'a> {
     pub(super) now: Moment,
-    pub(super) time: ClusterTime,
+    pub(super) time: MessageTime,
     pub(super) is_ordered: bool,
+    /// Whether the spool is full, so that no later record can come to overtake withheld ones.
+    pub(super) holds_publishers: bool,
     /// Bytes that one member may leave unacknowledged, however large its window is, and that the reader keeps of a chunk.
     pub(super) share: usize,
     pub(super) counters: &'a mut Counters,
@@ -156,6 +166,8 @@ impl Consumer {
             large_keys: VecDeque::new(),
             has_skipped: false,
             parked_bytes: 0,
+            withheld: WithheldRecords::default(),
+            last_sent: 0,
             done: Vec::new(),
             committing: None,
             switch: SwitchRole::default(),
@@ -270,7 +282,10 @@ impl Consumer {
 
     /// Sends records until the members have no credit, or there are none that they may take.
     pub(super) fn dispatch(&mut self, run: &mut Dispatch<'_>) {
-        if self.has_skipped && self.members.iter().any(Recipient::takes_large) {
+        self.drop_withheld(run);
+        if self.has_skipped && self.members.iter().any(Recipient::takes_large)
+            || self.withheld.is_outdated(run.time)
+        {
             // Reading again would repeat what is outstanding.
             if !self.is_settled() {
                 return;
@@ -305,9 +320,14 @@ impl Consumer {
             self.turn = place + usize::from(self.members[place].unacked.len() > before);
         }
         self.send_large(run);
+        self.drop_withheld(run);
         if self.is_settled() && !self.members.iter().any(Recipient::is_active) {
             self.forget_parked();
         }
+    }
+
+    pub(super) fn has_withheld(&self) -> bool {
+        !self.withheld.is_empty()
     }
 
     pub(super) fn take_envelopes(&mut self) -> Vec<(Header, Vec<u8>)> {
@@ -524,9 +544,8 @@ impl Consumer {
         if self.reader.partition.is_done(entry.offset) {
             return;
         }
-        if let Some(reason) = self.drop_reason(run.time, &entry) {
-            run.counters.dropped(reason, 1);
-            return self.done.push(entry.offset);
+        if self.drop_or_withhold(run, &entry) {
+            return;
         }
         if entry.record.len() > self.members[place].max_record {
             return self.park_large(entry);
@@ -535,6 +554,7 @@ impl Consumer {
             let state = self.keys.entry(key).or_default();
             state.holder.get_or_insert((place, 0)).1 += 1;
         }
+        self.last_sent = self.last_sent.max(entry.offset);
         let header = self.header(place);
         let envelopes = &mut self.members[place].envelopes;
         let is_full = |envelope: &Vec<u8>| envelope.len() + entry.record.len() > ENVELOPE_BYTES;
@@ -549,13 +569,41 @@ impl Consumer {
         self.members[place].unacked.push_back(entry);
     }
 
-    fn drop_reason(&self, time: ClusterTime, entry: &Entry) -> Option<DropReason> {
-        let record = SpoolRecord::decode(&entry.record)?;
-        if record.expiry().is_some_and(|expiry| expiry.is_over(time)) {
-            return Some(DropReason::Expired);
-        }
+    /// Returns `false` if the record may be sent.
+    fn drop_or_withhold(&mut self, run: &mut Dispatch<'_>, entry: &Entry) -> bool {
+        let Some(record) = SpoolRecord::decode(&entry.record) else {
+            return false;
+        };
         let is_inherited = record.qos == QoS::AtMostOnce && entry.offset < self.inherited_below;
-        is_inherited.then_some(DropReason::SessionEnded)
+        let reason = match record.expiry().filter(|expiry| expiry.is_over(run.time)) {
+            Some(expiry) if expiry.remaining(run.time) == Remaining::Withheld => {
+                self.withheld.add(entry.offset, expiry, run.time);
+                return true;
+            }
+            Some(_) => DropReason::Expired,
+            None if is_inherited => DropReason::SessionEnded,
+            None => return false,
+        };
+        run.counters.dropped(reason, 1);
+        self.done.push(entry.offset);
+        true
+    }
+
+    /// Drops the withheld records that were overtaken or have expired by the cluster clock, or the oldest ones of a full spool.
+    fn drop_withheld(&mut self, run: &mut Dispatch<'_>) {
+        while self.has_withheld() && self.done.len() < MAX_DONE {
+            let makes_room =
+                run.holds_publishers && self.is_settled() && !self.withheld.is_outdated(run.time);
+            let below = if makes_room { u64::MAX } else { self.last_sent };
+            let Some(offsets) = self.withheld.pop(below, run.time.cluster) else {
+                return;
+            };
+            let before = self.done.len();
+            let pending = offsets.filter(|offset| !self.reader.partition.is_done(*offset));
+            self.done.extend(pending);
+            let dropped = (self.done.len() - before) as u64;
+            run.counters.dropped(DropReason::Expired, dropped);
+        }
     }
 
     /// Parks a record that a member will not acknowledge.
@@ -600,6 +648,7 @@ impl Consumer {
         self.large_keys = VecDeque::new();
         self.has_skipped = false;
         self.parked_bytes = 0;
+        self.withheld = WithheldRecords::default();
         self.reader.rewind();
     }
 

@@ -10,7 +10,7 @@ use super::{
 use crate::{
     cluster::shard_messages::{ControlRequest, ShardEvent},
     ids::{ClientId, ConnId, LogPosition, NodeId, SessionKey, ShardId},
-    protocol::{codec::QoS, reason::DropReason, topic::HashKey},
+    protocol::{body::BodyRef, codec::QoS, reason::DropReason, topic::HashKey},
     shard::{
         Counters,
         test_rig::{self, ME, broker, filter, incarnation},
@@ -20,7 +20,7 @@ use crate::{
         groups::{GroupName, Groups, Member, MemberAddress, MemberConnection},
         spools::{AtLimit, ChunkFile, SpoolId, SpoolLimits, SpoolReader, SpoolRecord, Spools},
     },
-    time::{ClusterTime, Moment},
+    time::{ClusterTime, MessageTime, Moment, WallTime},
 };
 
 const SPOOL: SpoolId = SpoolId(LogPosition(1));
@@ -31,6 +31,8 @@ struct Rig {
     spools: Spools,
     consumer: Option<Consumer>,
     is_ordered: bool,
+    time: MessageTime,
+    holds_publishers: bool,
     unacked: Vec<VecDeque<(Channel, u64)>>,
     counters: Counters,
 }
@@ -63,6 +65,8 @@ impl Rig {
             spools,
             consumer: None,
             is_ordered,
+            time: MessageTime::default(),
+            holds_publishers: false,
             unacked: Vec::new(),
             counters: Counters::default(),
         };
@@ -97,14 +101,21 @@ impl Rig {
     }
 
     fn publish_at(&mut self, key: u64, qos: QoS) {
+        self.append(key, qos, None);
+    }
+
+    fn append(&mut self, key: u64, qos: QoS, expiry: Option<u32>) {
         let record = SpoolRecord {
             time: ClusterTime(0),
-            wall: Default::default(),
+            wall: WallTime(1),
             key,
             qos,
             is_retained: false,
             topic: ["", "t"],
-            body: b"payload"[..].into(),
+            body: BodyRef {
+                expiry,
+                ..BodyRef::from(&b"payload"[..])
+            },
         };
         self.spools.append(
             SPOOL.partition(),
@@ -137,8 +148,9 @@ impl Rig {
         consumer.check_nodes(|_| true);
         consumer.dispatch(&mut Dispatch {
             now: Moment(0),
-            time: ClusterTime(0),
+            time: self.time,
             is_ordered: self.is_ordered,
+            holds_publishers: self.holds_publishers,
             share: share(1),
             counters: &mut self.counters,
         });
@@ -182,6 +194,52 @@ fn a_record_goes_to_the_member_with_the_fewest_unacknowledged_and_in_turn_on_tie
     rig.answer(1, Kind::Acknowledged);
     rig.publish(&[0; 3]);
     assert_eq!(rig.offsets(), [vec![0, 3], vec![6, 7], vec![2, 5, 8]]);
+}
+
+/// More records than the member's window, all of which only the wall clock calls expired.
+fn withholding() -> Rig {
+    let mut rig = Rig::new(true, &[2]);
+    rig.time.wall = WallTime(i64::MAX);
+    (0..40).for_each(|_| rig.append(0, QoS::AtLeastOnce, Some(10)));
+    rig.run();
+    rig.commit();
+    assert!(rig.unacked[0].is_empty());
+    assert_eq!(pending(&rig), 40);
+    rig
+}
+
+fn pending(rig: &Rig) -> u64 {
+    rig.spools.partition(SPOOL.partition()).unwrap().pending()
+}
+
+#[test]
+fn withheld_records_are_sent_once_the_wall_clock_is_corrected() {
+    let mut rig = withholding();
+    rig.time.wall = WallTime(2);
+    rig.run();
+    assert_eq!(rig.offsets(), [[0, 1]]);
+}
+
+#[test]
+fn a_later_record_overtakes_withheld_ones() {
+    let mut rig = withholding();
+    rig.publish(&[0]);
+    rig.commit();
+    assert_eq!(rig.offsets(), [[40]]);
+    assert_eq!(pending(&rig), 1);
+    assert_eq!(rig.counters.dropped_for(DropReason::Expired), 40);
+}
+
+#[test]
+fn withheld_records_are_dropped_once_the_cluster_clock_agrees_or_they_hold_publishers() {
+    for (cluster, holds_publishers) in [(10_000, false), (0, true)] {
+        let mut rig = withholding();
+        (rig.time.cluster, rig.holds_publishers) = (ClusterTime(cluster), holds_publishers);
+        rig.run();
+        rig.commit();
+        assert!(rig.unacked[0].is_empty());
+        assert_eq!(pending(&rig), 0);
+    }
 }
 
 #[test]

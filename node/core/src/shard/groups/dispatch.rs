@@ -100,6 +100,12 @@ impl Shard {
         self.groups.due.extend(self.groups.consumers.keys());
     }
 
+    pub(in crate::shard) fn wake_withholding_consumers(&mut self) {
+        let consumers = self.groups.consumers.iter();
+        let withholding = consumers.filter(|(_, consumer)| consumer.has_withheld());
+        self.groups.due.extend(withholding.map(|(id, _)| *id));
+    }
+
     /// Nodes have come up or ended.
     pub(in crate::shard) fn handle_group_nodes(&mut self) {
         for (id, consumer) in &mut self.groups.consumers {
@@ -175,8 +181,11 @@ impl Shard {
         if let Some(catalog) = self.cluster.catalog().filter(|_| self.cluster.takes_work()) {
             consumer.dispatch(&mut Dispatch {
                 now,
-                time: self.cluster.clock.read(now),
+                time: self.cluster.message_time(now),
                 is_ordered: catalog.orders_groups(&consumer.group.space),
+                holds_publishers: consumer.has_withheld()
+                    && (self.cluster.table.as_ref())
+                        .is_some_and(|table| table.holds(&consumer.group.space, partition.spool)),
                 share,
                 counters: &mut self.counters,
             });

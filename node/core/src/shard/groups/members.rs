@@ -154,7 +154,7 @@ impl Shard {
             pool: &mut self.buffers,
             receipts: &mut self.groups.receipts,
         };
-        let pumped = membership.pump(now, self.cluster.clock.read(now), &mut output);
+        let pumped = membership.pump(now, self.cluster.message_time(now), &mut output);
         self.counters
             .skipped_stored(pumped.skipped, &connection.key.principal);
         if pumped.published != [0; 3] {

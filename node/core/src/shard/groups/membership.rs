@@ -18,7 +18,7 @@ use crate::{
         catalog::other_devices::{MONITORING, is_of_other, without_address},
         spools::SpoolRecord,
     },
-    time::{ClusterTime, Moment},
+    time::{ClusterTime, MessageTime, Moment},
 };
 
 /// For so long after `Ready`, the consumer that was declined first is not declined again. Nearer ones would starve it otherwise.
@@ -31,6 +31,8 @@ pub(super) struct Membership {
     last_number: u32,
     /// The items of envelopes, without those that were sent.
     waiting: VecDeque<(Channel, Bytes)>,
+    /// [`MessageTime::interrupted_until`] when the waiting records began to wait.
+    interrupted_until: Option<ClusterTime>,
     unacked: VecDeque<(PacketId, Channel, u64)>,
     /// Acknowledged records whose results may still be buffered, each with the number of the next packet; see [`super::held_members`].
     unconfirmed: VecDeque<(u64, Channel, u64)>,
@@ -264,16 +266,27 @@ impl Membership {
     pub(super) fn pump(
         &mut self,
         now: Moment,
-        time: ClusterTime,
+        time: MessageTime,
         output: &mut Output<'_>,
     ) -> DeliveredCounts {
+        // The consumer has judged the records by its wall clock, and can withhold them. This node's could only drop them, so it
+        // judges only those that have waited here through an interruption.
+        let before = *self.interrupted_until.get_or_insert(time.interrupted_until);
+        let is_interrupted =
+            before != time.interrupted_until || before == MessageTime::STILL_INTERRUPTED;
+        let judged_at = if is_interrupted {
+            time
+        } else {
+            time.cluster.into()
+        };
         let mut counts = DeliveredCounts::default();
         while let Some((channel, items)) = self.waiting.front_mut() {
             let granted = subscription(&self.subscriptions, channel).and_then(|one| one.granted);
             let Some(granted) = granted else { break };
             while let Some((offset, record, rest)) = envelope::split_record(items) {
                 let record = SpoolRecord::decode(record);
-                let written = record.map(|record| output.write(&record, items, granted, time));
+                let written =
+                    record.map(|record| output.write(&record, items, granted, (time, judged_at)));
                 let mut id = None;
                 match written {
                     Some(Written::Later) => return counts,
@@ -295,6 +308,7 @@ impl Membership {
             }
             self.waiting.pop_front();
         }
+        self.interrupted_until.take_if(|_| self.waiting.is_empty());
         counts
     }
 }
@@ -323,10 +337,10 @@ impl Output<'_> {
         record: &SpoolRecord<'_>,
         items: &Bytes,
         (granted, options): (QoS, SubscriptionOptions),
-        time: ClusterTime,
+        (time, judged_at): (MessageTime, MessageTime),
     ) -> Written {
         let (qos, expiry) = (record.qos.min(granted), record.expiry());
-        if expiry.is_some_and(|expiry| expiry.is_over(time)) {
+        if expiry.is_some_and(|expiry| expiry.is_over(judged_at)) {
             return Written::Expired;
         }
         if !self.outbound.prepare_shared(qos, self.queue) {
@@ -340,7 +354,7 @@ impl Output<'_> {
             topic: record.topic,
             body: BodyRef {
                 payload: reduced.as_deref().unwrap_or(record.body.payload),
-                expiry: expiry.map(|expiry| expiry.seconds_left(time)),
+                expiry: expiry.map(|expiry| expiry.seconds_left(time).max(expiry.seconds.min(1))),
                 ..record.body
             },
             qos,

@@ -11,6 +11,7 @@ mod held_members;
 mod members;
 mod membership;
 mod suspension;
+mod withheld_records;
 
 #[cfg(test)]
 mod consumer_test;

@@ -53,6 +53,11 @@ impl Backlog {
         self.entry(position..self.window_end)
     }
 
+    /// As [`Self::at_or_after`], even if it may not be sent yet.
+    pub(crate) fn at_or_beyond_window(&self, position: u64) -> Option<(u64, QueueEntry)> {
+        self.entry(position..self.next)
+    }
+
     /// The position and number of the first message from this position on, even if it may not be sent yet.
     pub(crate) fn next_message(&self, position: u64) -> Option<(u64, u64)> {
         let mut later =
