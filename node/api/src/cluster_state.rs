@@ -13,7 +13,7 @@ use mainstay_core::{
         spools::{Partition, PartitionId},
         stalls::Stalls,
     },
-    time::{ClusterTime, WallTime},
+    time::{ClusterTime, MessageTime, WallTime},
 };
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -40,9 +40,14 @@ pub trait ClusterState: fmt::Debug + Send + Sync + 'static {
     /// The time of day, as [`WallTime::cut_to_millis`] gives it.
     fn now(&self) -> WallTime;
 
-    /// What messages and sessions expire by; up to a second old.
+    /// What sessions expire by; up to a second old.
     fn cluster_time(&self) -> ClusterTime {
         self.newest().time().unwrap_or_default()
+    }
+
+    /// What messages expire by.
+    fn message_time(&self) -> MessageTime {
+        self.cluster_time().into()
     }
 
     /// The newest state that this node has seen; another node may be ahead.
@@ -126,6 +131,10 @@ impl ClusterState for Handle {
 
     fn cluster_time(&self) -> ClusterTime {
         Handle::cluster_time(self)
+    }
+
+    fn message_time(&self) -> MessageTime {
+        Handle::message_time(self)
     }
 
     fn newest(&self) -> Arc<Replica> {

@@ -58,12 +58,12 @@ pub(super) async fn list(
         |(position, _)| position.to_be_bytes().to_vec(),
         |(_, entry)| entry.message.bytes() + MESSAGE_OVERHEAD,
     )?;
-    let (now, cluster_time) = (context.cluster().now(), context.cluster().cluster_time());
+    let (now, message_time) = (context.cluster().now(), context.cluster().message_time());
     let times = context.options().queue_times.clone();
     let read = move |(_, entry): (u64, QueueEntry)| {
         let content = entry.message.read()?;
         let topic = entry.form.name(content.topic.as_str()).concat();
-        let body = content.body.at(cluster_time);
+        let body = content.body.at(message_time);
         let mut message = topic_message(&topic, body, entry.qos, payloads);
         let queued = times.age(entry.message.number());
         let nanos = i64::try_from(queued.age.as_nanos()).ok();

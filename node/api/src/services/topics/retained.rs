@@ -7,7 +7,7 @@ use mainstay_core::{
         replica::{Command, DeliveryPath, LoggedPublish, Outcome, Publisher, Refusal, Replica},
         retained::RetainedMessage,
     },
-    time::ClusterTime,
+    time::MessageTime,
 };
 use mainstay_proto::mainstay::v1;
 use prost::Message;
@@ -47,7 +47,7 @@ pub(super) async fn list(
     let after = page.place()?.map(String::from_utf8).transpose();
     let after = after.map_err(|_| paging::invalid_token())?;
 
-    let (retained, now) = (state.retained(space), context.cluster().cluster_time());
+    let (retained, now) = (state.retained(space), context.cluster().message_time());
     let candidates = retained.search(filter.as_ref(), None, after.as_deref());
     let mut response = v1::ListRetainedResponse::default();
     let (mut last, mut bytes) = ("", 0);
@@ -76,7 +76,7 @@ pub(super) async fn get(
 ) -> Result<v1::TopicMessage, Status> {
     let state = context.cluster().read().await?;
     let (space, _) = caller.space(&state, Action::ReadPayloads, &request.space_id)?;
-    let now = context.cluster().cluster_time();
+    let now = context.cluster().message_time();
     let (topic, message) = find(&state, space, &request.topic, now)?;
     let body = message.body.at(now);
     Ok(topic_message(
@@ -97,7 +97,8 @@ pub(super) async fn delete(
     caller.check_precondition()?;
     let state = context.cluster().read().await?;
     let (space, _) = caller.space(&state, Action::Change, &request.space_id)?;
-    let now = context.cluster().cluster_time();
+    // A withheld message would return if the wall clock is corrected, so it can be deleted.
+    let now = context.cluster().cluster_time().into();
     let (topic, _) = find(&state, space, &request.topic, now)?;
     let actor = match space {
         SpaceId::Registry(_) => Actor::Registry,
@@ -128,7 +129,7 @@ fn find(
     state: &Replica,
     space: SpaceId,
     text: &str,
-    now: ClusterTime,
+    now: MessageTime,
 ) -> Result<(TopicName, RetainedMessage), Status> {
     let topic = topic_argument::topic(state.catalog(), space, text)?;
     match state.retained(space).get(&topic) {

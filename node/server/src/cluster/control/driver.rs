@@ -176,6 +176,7 @@ impl Driver {
             is_level_rising: AtomicBool::new(false),
             level_awaited_since: OnceLock::new(),
             cluster_time: AtomicU64::new(0),
+            clock_estimate: ArcSwap::default(),
             state: parts.raft.shared_state(),
             stalls: ArcSwap::default(),
             reports: [const { AtomicU64::new(0) }; NodeSlot::MAX as usize],
@@ -357,6 +358,9 @@ impl Driver {
                 self.shared
                     .cluster_time
                     .store(time.unwrap_or_default().0, Ordering::Relaxed);
+                if let Some(estimate) = self.control.clock_estimate() {
+                    self.shared.clock_estimate.store(Arc::new(estimate));
+                }
                 self.control.handle_wall_clock(clock::now(), clock::wall());
                 self.parts.raft.hear(self.control.linked_nodes());
                 self.parts.raft.set_level(self.control.state().level());

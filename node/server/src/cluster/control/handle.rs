@@ -17,7 +17,7 @@ use mainstay_core::{
         replica::{Command, FeatureLevel, Outcome, Refusal, Replica},
         stalls::Stalls,
     },
-    time::{ClusterTime, Timing},
+    time::{ClockEstimate, ClusterTime, MessageTime, Timing},
 };
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -86,6 +86,7 @@ pub(super) struct SharedControl {
     /// When the API first waited for the feature level.
     pub(super) level_awaited_since: OnceLock<Instant>,
     pub(super) cluster_time: AtomicU64,
+    pub(super) clock_estimate: ArcSwap<ClockEstimate>,
     pub(super) state: SharedState,
     pub(super) stalls: ArcSwap<Stalls>,
     /// By slot: the last index that the node there reported.
@@ -157,6 +158,12 @@ impl Handle {
     /// This node's estimate of the cluster clock, up to a second old.
     pub fn cluster_time(&self) -> ClusterTime {
         ClusterTime(self.shared.cluster_time.load(Ordering::Relaxed))
+    }
+
+    /// The present by both clocks, as the shards of this node judge messages.
+    pub fn message_time(&self) -> MessageTime {
+        let estimate = **self.shared.clock_estimate.load();
+        estimate.message_time(clock::now(), clock::wall())
     }
 
     /// The newest state that control has seen, or is about to.
