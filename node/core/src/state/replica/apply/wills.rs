@@ -51,6 +51,11 @@ impl Replica {
                 || delayed().is_some_and(|delayed| expires(&delayed.will)))
     }
 
+    /// As [`Self::has_expiring_will`], for the commands that publish delayed wills.
+    pub(crate) fn has_delayed_wills_to_date(&self) -> bool {
+        self.level >= FeatureLevel::RELEASE_0_7 && self.delayed_wills.next().is_some()
+    }
+
     /// When a will is published, by both clocks from feature level 11 on.
     pub(super) fn will_time(&self, now: ClusterTime) -> MessageTime {
         let mut time = MessageTime::from(now);
