@@ -4,7 +4,7 @@
 //! [`super::send_to_receivers`] sends it by the links, and through the log too if a persistent session takes it. [`super::confirmations`] then decides when its PUBACK or
 //! PUBREC may leave; by the log alone, [`Shard::handle_publish_result`] does. [`super::publisher_acks`] writes them.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use crate::{
     access::{LastPermit, Permit, Retention},
@@ -49,6 +49,10 @@ struct IncomingPublish<'a> {
     retain: bool,
     packet_id: Option<PacketId>,
     site: Option<&'a SiteOrigin>,
+    /// The seconds that [`Self::age`] has taken from the expiry.
+    age: u32,
+    /// It has expired while its publisher was held.
+    is_late: bool,
 }
 
 impl<'a> IncomingPublish<'a> {
@@ -61,13 +65,25 @@ impl<'a> IncomingPublish<'a> {
             retain: packet.retain,
             packet_id: packet.packet_id,
             site: None,
+            age: 0,
+            is_late: false,
+        }
+    }
+
+    fn age(&mut self, waited: Duration) {
+        let waited = u32::try_from(waited.as_secs()).unwrap_or(u32::MAX);
+        if let Some(seconds) = &mut self.body.expiry {
+            (self.age, self.is_late) = (waited.min(*seconds), waited >= (*seconds).max(1));
+            *seconds -= self.age;
         }
     }
 
     #[inline]
     fn is_expired(&self) -> bool {
-        self.site
-            .is_some_and(|site| site.kind == MessageKind::Expired)
+        self.is_late
+            || self
+                .site
+                .is_some_and(|site| site.kind == MessageKind::Expired)
     }
 
     #[inline]
@@ -80,7 +96,11 @@ impl<'a> IncomingPublish<'a> {
         MessageContent {
             topic: self.topic,
             retain: self.retain,
-            body: self.body,
+            // A resend has the expiry that the client wrote.
+            body: BodyRef {
+                expiry: self.body.expiry.map(|seconds| seconds + self.age),
+                ..self.body
+            },
         }
     }
 
@@ -170,7 +190,11 @@ impl Shard {
             .flatten();
         let properties = dated.map_or(packet.properties, |(others, _)| others);
         let body = BodyRef::new(packet.payload, properties, &mut scratch);
-        let publish = IncomingPublish::new(packet, topic, body);
+        let mut publish = IncomingPublish::new(packet, topic, body);
+        // Earlier releases would deliver a message that is only history.
+        if self.cluster.has_level_11() {
+            publish.age(self.read_ahead.waited);
+        }
         let outcome = match dated {
             None => self.publish_message(now, slot, &publish),
             Some((_, origin)) => self.publish_from_site(now, slot, publish, origin),

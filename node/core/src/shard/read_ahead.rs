@@ -52,11 +52,14 @@ pub(super) struct ReadAhead {
     /// The sum of [`Buffer::excess`], and its limit.
     excess: usize,
     max_excess: usize,
+    /// How long the packet that is being handled has waited in its buffer. That time counts towards a message's expiry.
+    pub(super) waited: Duration,
 }
 
 #[derive(Debug, Default)]
 struct Buffer {
-    packets: VecDeque<(Box<[u8]>, Option<PacketId>)>,
+    /// Each with the time at which it was read.
+    packets: VecDeque<(Box<[u8]>, Option<PacketId>, Moment)>,
     /// The number of the first packet.
     first: u64,
     /// The number of the newest PUBLISH with each packet ID.
@@ -79,6 +82,7 @@ impl ReadAhead {
             max_bytes: NODE_BYTES / shards,
             excess: 0,
             max_excess: limits.unread_bytes / shards,
+            waited: Duration::ZERO,
         }
     }
 
@@ -102,7 +106,7 @@ impl ReadAhead {
     }
 
     /// Returns `false` if the packet does not fit. The first one always does, since the driver would keep it otherwise.
-    fn push(&mut self, slot: u32, packet: &[u8], id: Option<PacketId>) -> bool {
+    fn push(&mut self, now: Moment, slot: u32, packet: &[u8], id: Option<PacketId>) -> bool {
         let size = packet.len() + PACKET_OVERHEAD;
         let buffer = self.buffers.entry(slot).or_default();
         let max = match self.bytes + size <= self.max_bytes {
@@ -114,7 +118,7 @@ impl ReadAhead {
         }
         let number = buffer.first + buffer.packets.len() as u64;
         buffer.publishes.extend(id.map(|id| (id, number)));
-        buffer.packets.push_back((packet.into(), id));
+        buffer.packets.push_back((packet.into(), id, now));
         buffer.bytes += size;
         self.bytes += size;
         true
@@ -131,7 +135,7 @@ impl ReadAhead {
     /// Removes the first packet, whose `len` bytes were taken out and handled. Returns the number of the next one.
     fn pop(&mut self, slot: u32, len: usize) -> Option<u64> {
         let buffer = self.buffers.get_mut(&slot)?;
-        if let Some((_, Some(id))) = buffer.packets.pop_front()
+        if let Some((_, Some(id), _)) = buffer.packets.pop_front()
             && buffer.publishes.get(&id) == Some(&buffer.first)
         {
             buffer.publishes.remove(&id);
@@ -154,6 +158,10 @@ impl ReadAhead {
         Some(&mut self.buffers.get_mut(&slot)?.packets.front_mut()?.0)
     }
 
+    fn first_read_at(&self, slot: u32) -> Option<Moment> {
+        Some(self.buffers.get(&slot)?.packets.front()?.2)
+    }
+
     fn has_publish(&self, slot: u32, id: PacketId) -> bool {
         let buffer = self.buffers.get(&slot);
         buffer.is_some_and(|buffer| buffer.publishes.contains_key(&id))
@@ -167,7 +175,7 @@ impl ReadAhead {
             let at = usize::try_from(number - buffer.first).ok()?;
             buffer.packets.get(at).filter(|_| number >= since)
         };
-        let parts = original().and_then(|(bytes, _)| bytes.split_first());
+        let parts = original().and_then(|(bytes, ..)| bytes.split_first());
         (parts.zip(packet.split_first())).is_some_and(|((first, rest), (other, other_rest))| {
             first | DUP == other | DUP && rest == other_rest
         })
@@ -228,7 +236,10 @@ impl Shard {
                 self.read_ahead.remove(slot);
                 return true;
             };
-            if self.handle_packets(now, slot, &packet) == 0 {
+            self.read_ahead.waited = now.since(self.read_ahead.first_read_at(slot).unwrap_or(now));
+            let used = self.handle_packets(now, slot, &packet);
+            self.read_ahead.waited = Duration::ZERO;
+            if used == 0 {
                 if let Some(first) = self.read_ahead.first_mut(slot) {
                     *first = packet;
                 }
@@ -305,7 +316,7 @@ impl Shard {
                 }
             }
             Packet::Subscribe(_) | Packet::Unsubscribe(_) => {
-                return self.read_ahead.push(slot, bytes, None);
+                return self.read_ahead.push(now, slot, bytes, None);
             }
             Packet::Pingreq
             | Packet::Puback(_)
@@ -339,7 +350,7 @@ impl Shard {
             (Some(alias), _) => {
                 let is_buffered = (1..=TOPIC_ALIASES).contains(&alias)
                     && (1..=TOPIC_BYTES).contains(&publish.topic.len())
-                    && self.read_ahead.push(slot, bytes, publish.packet_id);
+                    && self.read_ahead.push(now, slot, bytes, publish.packet_id);
                 if is_buffered {
                     self.read_ahead.assign_alias(slot, alias, publish.topic);
                 }
@@ -353,7 +364,7 @@ impl Shard {
             }
             _ => self.absorb_resend(now, slot, publish, topic),
         };
-        (!is_resend).then(|| self.read_ahead.push(slot, bytes, publish.packet_id))
+        (!is_resend).then(|| self.read_ahead.push(now, slot, bytes, publish.packet_id))
     }
 
     /// The topic that an alias has behind the buffered packets, and the number of the first packet for which it has that topic.
@@ -370,7 +381,11 @@ impl Shard {
         let Some(buffer) = self.read_ahead.remove(slot) else {
             return;
         };
-        for first in buffer.packets.iter().filter_map(|(bytes, _)| bytes.first()) {
+        for first in buffer
+            .packets
+            .iter()
+            .filter_map(|(bytes, ..)| bytes.first())
+        {
             if is_publish(*first) && first & QOS == 0 {
                 self.drop_unread_publish(QoS::AtMostOnce);
             }

@@ -106,6 +106,10 @@ fn output(rig: &mut Rig, conn: ConnId) -> Vec<u8> {
 }
 
 fn dated(origin: &str) -> Vec<u8> {
+    expiring(origin, None)
+}
+
+fn expiring(origin: &str, expiry: Option<u32>) -> Vec<u8> {
     let pair = (
         PropertyId::UserProperty,
         Value::Pair(origin::PROPERTY, origin),
@@ -119,7 +123,7 @@ fn dated(origin: &str) -> Vec<u8> {
         packet_id: PacketId::new(1),
         properties: Some(PublishProperties {
             encoded: &encoded,
-            expiry: None,
+            expiry,
             topic_alias: None,
             subscription_ids: &[],
         }),
@@ -226,6 +230,39 @@ fn an_expired_message_reaches_only_the_log_as_history() {
     assert_eq!(site.kind, MessageKind::Expired);
     assert_eq!(site.client_id, ClientId("press".into()));
     assert_eq!(rig.read(subscriber), []);
+}
+
+#[test]
+fn the_time_in_which_a_full_backlog_holds_a_publisher_counts_towards_the_expiry() {
+    for (seconds, left) in [(60, Some(41)), (5, None)] {
+        let mut full = center_table(1, &["#", STATE_RULE]);
+        add_integration(&mut full, broker().space, true);
+        let mut rig = Rig::new(1, Limits::default(), Arc::new(full));
+        rig.event(ShardEvent::WallClock(WallClock::new(rig.now, NOW)));
+        let conn = site(&mut rig, "north");
+        let packet = expiring("17 5 0 live press", Some(seconds));
+        assert_eq!(rig.feed(conn, &packet), 0);
+        rig.pass(Duration::from_secs(1));
+        rig.send(conn, &packet);
+        rig.pass(Duration::from_secs(19));
+        let table = center_table(2, &["#", STATE_RULE]);
+        rig.event(ShardEvent::AdoptTable(Arc::new(table)));
+        rig.feed(conn, &[]);
+        rig.shard.finish_round(rig.now);
+        let stored = rig
+            .requests()
+            .into_iter()
+            .find_map(|request| match request {
+                ControlRequest::Append { block, .. } => {
+                    Some(IntegrationRecord::decode(&block.data).unwrap().body.expiry)
+                }
+                ControlRequest::Publish { message, .. } => {
+                    message.body.is_history().then_some(None)
+                }
+                _ => None,
+            });
+        assert_eq!(stored, Some(left));
+    }
 }
 
 #[test]
