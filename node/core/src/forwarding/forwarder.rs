@@ -1,6 +1,6 @@
 //! Decides what is sent to the target of one integration, and when.
 //!
-//! - A message is done only when the target has confirmed it, or when it is a dead letter.
+//! - A message is done only when the target has confirmed it or found it expired, or when it is a dead letter.
 //! - The messages of a key are in one batch at a time, and a batch has one request at a time.
 //! - A message that fails alone leaves its batch, and delays only its key; see [`DelayedKeys`].
 //! - At most [`WINDOW`] messages are read and not committed as done, which bounds what a failover repeats.
@@ -11,12 +11,13 @@ use bytes::Bytes;
 
 use crate::{
     forwarding::{
-        Message, Request, Response, TargetFault,
+        Expired, Message, Request, Response, TargetFault,
         delayed_keys::DelayedKeys,
         pending::Pending,
         readers::{Cursor, Readers},
         report::Reports,
         window::Window,
+        withholding::Withholding,
     },
     ids::Incarnation,
     limits::CHUNK_BYTES,
@@ -24,16 +25,18 @@ use crate::{
     state::{
         data_groups::{KeyReports, RemainingKeys, SwitchRole},
         injected_bug::InjectedBug,
-        integrations::{ForwardingReport, Health, Integration},
+        integrations::{ForwardingReport, Health, Integration, IntegrationEdit},
         replica::Command,
         spools::{Chunk, ChunkInfo, Partition, PartitionId},
     },
-    time::{Moment, WallTime},
+    time::{MessageTime, Moment, WallTime},
 };
 
 const WINDOW: usize = 8_192;
 const FIRST_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// Replaces the backoff while a bridge has no connection. A new connection usually ends the pause.
+const LINK_PAUSE: Duration = Duration::from_secs(2);
 /// A wrong `Retry-After` must not stop an integration for good.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3_600);
 /// After so many deferred requests in a row, the target is likely to fail as a whole. It then gets one request in each
@@ -107,6 +110,9 @@ pub struct Forwarder {
     readers: Readers,
     pending: Pending,
     delayed: DelayedKeys,
+    withholding: Withholding,
+    /// Publishers wait for capacity in the backlog.
+    is_backlog_full: bool,
     /// A request names its batch by the index.
     batches: Vec<Option<Batch>>,
     /// The messages in `pending` and `batches`.
@@ -149,6 +155,8 @@ struct Batch {
     /// Of the next part.
     failures: u32,
     retry_at: Moment,
+    /// Its next part has only withheld messages.
+    is_withheld: bool,
 }
 
 impl Forwarder {
@@ -162,6 +170,8 @@ impl Forwarder {
             limits,
             readers: Readers::new(&assignment.backlog),
             delayed: DelayedKeys::default(),
+            withholding: Withholding::default(),
+            is_backlog_full: false,
             pending: Pending::new(HashKey::new(hash_key[0], hash_key[1])),
             batches: std::iter::repeat_with(|| None)
                 .take(limits.requests.max(1))
@@ -211,6 +221,9 @@ impl Forwarder {
         self.reports.counts_replays = assignment.counts_replays;
         self.are_dead_letters_full = assignment.are_dead_letters_full;
         self.delayed.forget_rejected(&assignment.backlog);
+        let expiring = &mut self.reports.expiring;
+        expiring.retain(|offset, _| !assignment.backlog.is_done(*offset));
+        self.wake_withheld();
         self.set_switch(assignment.switch);
         if is_edited {
             self.edits = self.edits.wrapping_add(1);
@@ -235,8 +248,25 @@ impl Forwarder {
         self.wall = wall;
     }
 
+    /// The present for the expiry of messages. The driver sets it before each [`Self::poll_request`] and [`Self::handle_response`].
+    pub fn set_message_time(&mut self, time: MessageTime) {
+        self.withholding.time = time;
+    }
+
+    /// Whether a message waits because only the wall clock calls it expired.
+    pub fn is_withholding(&self) -> bool {
+        self.batches.iter().flatten().any(|batch| batch.is_withheld)
+    }
+
+    /// The backlog holds publishers, whose messages overtake the withheld ones in the next [`Self::poll_request`].
+    pub fn handle_full_backlog(&mut self) {
+        self.is_backlog_full = true;
+        self.wake_withheld();
+    }
+
     pub fn poll_request(&mut self, now: Moment) -> Option<Request> {
         self.find_overdue(now);
+        let is_backlog_full = std::mem::take(&mut self.is_backlog_full);
         if self.are_dead_letters_full {
             self.reports.set_error(self.wall, DEAD_LETTERS_FULL);
             self.reports.set_failing(true);
@@ -252,6 +282,10 @@ impl Forwarder {
             if messages.is_empty() {
                 self.finish_part(index);
                 self.update_health();
+                continue;
+            }
+            self.withhold(now, index, &mut messages, is_backlog_full);
+            if messages.is_empty() {
                 continue;
             }
             // An edited transform has other results.
@@ -319,11 +353,12 @@ impl Forwarder {
                 if let Some(batch) = self.batches[index].as_mut().filter(|_| !is_stuck) {
                     batch.failures = 0;
                 }
-                fault = why.or_else(|| {
-                    is_stuck.then(|| TargetFault::new("the target confirmed no message"))
-                });
+                fault = why.or_else(|| is_stuck.then(TargetFault::no_progress));
             }
         }
+        // A message can become withheld during its request.
+        let is_withheld = |message: &Message| message.is_withheld(self.withholding.time);
+        fault.take_if(|why| *why == TargetFault::no_progress() && messages.iter().any(is_withheld));
         match fault.filter(|_| !messages.is_empty()) {
             Some(fault) => self.retry(now, wall, index, messages, &fault),
             None => {
@@ -343,6 +378,22 @@ impl Forwarder {
     pub fn count_filtered(&mut self, messages: u32) {
         self.filtered += messages;
         self.filtered_in_response = messages;
+    }
+
+    /// Precedes the response that calls the message at this offset delivered.
+    pub fn count_expired(&mut self, offset: u64, expired: Expired) {
+        self.reports.expiring.insert(offset, expired);
+    }
+
+    /// From feature level 11 on, this edit precedes the report that [`Self::poll_report`] has just returned.
+    pub fn take_expired(&mut self) -> Option<IntegrationEdit> {
+        let (messages, unsent) = self.reports.take_expired();
+        (messages > 0).then_some(IntegrationEdit::CountExpired {
+            id: self.integration.id,
+            messages,
+            partition: self.partition,
+            unsent,
+        })
     }
 
     /// How many messages of the report that [`Self::poll_report`] has just returned had no result.
@@ -425,6 +476,7 @@ impl Forwarder {
     /// `None` if the file is missing or damaged.
     pub fn handle_chunk(&mut self, now: Moment, info: &ChunkInfo, data: Option<Bytes>) {
         self.readers.handle_chunk(now, info, data, self.share);
+        self.wake_withheld();
     }
 
     /// When to poll again if nothing else happens.
@@ -447,6 +499,51 @@ impl Forwarder {
             .chain(self.report_due())
             .chain(self.key_reports.next_deadline(now))
             .min()
+    }
+
+    /// Moves the withheld messages at the end of a part back into its batch.
+    fn withhold(
+        &mut self,
+        now: Moment,
+        index: usize,
+        messages: &mut Vec<Message>,
+        is_backlog_full: bool,
+    ) {
+        let (mut count, mut next_check) = (messages.len(), now);
+        if self.integration.settings.target.has_subscribers() {
+            (count, next_check) = self.withholding.check(now, &mut self.readers, messages);
+        }
+        // The search finds neither held publishers, nor the next generation, nor earlier messages that need this request slot.
+        if count < messages.len()
+            && (is_backlog_full || self.switch.is_closed || self.is_slot_needed())
+        {
+            messages.iter_mut().for_each(Message::overtake);
+            count = messages.len();
+        }
+        let Some(batch) = &mut self.batches[index] else {
+            return;
+        };
+        batch.is_withheld = count == 0;
+        if count < messages.len() {
+            batch.parts.push(messages.split_off(count));
+        }
+        if batch.is_withheld {
+            (batch.retry_at, batch.failures, self.has_failed) = (next_check, 0, false);
+            self.update_health();
+        }
+    }
+
+    fn is_slot_needed(&self) -> bool {
+        let is_due = |message: &Message| !self.withholding.would_withhold(message);
+        self.free_batch().is_none()
+            && (self.delayed.len() > 0 || self.pending.messages().any(is_due))
+    }
+
+    fn wake_withheld(&mut self) {
+        let batches = self.batches.iter_mut().flatten();
+        for batch in batches.filter(|batch| batch.is_withheld) {
+            batch.retry_at = Moment(0);
+        }
     }
 
     /// A key is delayed while the former generation has messages of it.
@@ -706,7 +803,7 @@ impl Forwarder {
             }
             self.batches[index] = Some(batch);
             if !self.reports.is_failing() {
-                let error = format!("a request has had no response for {OVERDUE:?}");
+                let error = format!("{} {OVERDUE:?}", Health::NO_RESPONSE);
                 self.reports.set_error(self.wall, &error);
                 self.reports.set_failing(true);
             }
@@ -729,10 +826,15 @@ impl Forwarder {
         self.reports.set_failing(true);
         self.has_failed = true;
         let failures = self.batches[index].as_ref().map_or(0, |one| one.failures);
-        match (self.retry_pause(failures), &mut self.batches[index]) {
+        // A broken link says nothing about the messages, so it uses up no retry.
+        let (pause, failures) = match self.integration.is_link_error(&fault.error) {
+            true => (Some(LINK_PAUSE), failures),
+            false => (self.retry_pause(failures), failures.saturating_add(1)),
+        };
+        match (pause, &mut self.batches[index]) {
             (Some(pause), Some(batch)) => {
                 batch.retry_at = now + pause;
-                batch.failures = failures.saturating_add(1);
+                batch.failures = failures;
                 (batch.sent_at, batch.is_overdue) = (None, false);
                 batch.parts.push(messages);
             }
@@ -773,6 +875,7 @@ impl Forwarder {
             }
         } else if let Some(batch) = &mut self.batches[index] {
             (batch.sent_at, batch.is_overdue, batch.failures) = (None, false, 0);
+            batch.is_withheld = false;
         }
     }
 

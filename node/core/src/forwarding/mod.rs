@@ -15,7 +15,8 @@ mod results;
 #[cfg(test)]
 mod results_test;
 mod window;
+mod withholding;
 
 pub use forwarder::{Assignment, Forwarder, ForwarderBug, TargetLimits, share};
-pub use request::{Message, Request, Response, TargetFault};
+pub use request::{Expired, Message, Request, Response, TargetFault};
 pub use results::{ResultBatch, Transformed};

@@ -36,6 +36,11 @@ impl Pending {
         self.keys.keys().copied()
     }
 
+    pub(super) fn messages(&self) -> impl Iterator<Item = &Message> {
+        let queued = self.keys.values().flat_map(|queue| &queue.messages);
+        queued.map(|(_, message)| message)
+    }
+
     pub(super) fn ready_messages(&self) -> usize {
         self.ready_messages
     }

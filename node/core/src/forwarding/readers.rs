@@ -18,12 +18,14 @@ pub(super) enum Cursor {
     CatchUp,
     /// Every message, once.
     Main,
+    /// The messages behind withheld ones.
+    Search,
 }
 
 #[derive(Debug)]
 pub(super) struct Readers {
     /// By [`Cursor`], each with the offset after the last one that it has returned.
-    readers: [(SpoolReader, u64); 3],
+    readers: [(SpoolReader, u64); 4],
     /// The one that has asked for a chunk last.
     requester: usize,
     is_reading: bool,

@@ -1,9 +1,9 @@
 //! Collects what the log has not been told yet: progress, dead letters and the target's health.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use crate::{
-    forwarding::Message,
+    forwarding::{Expired, Message},
     ids::{Incarnation, LogPosition},
     state::{
         integrations::{Failure, ForwardingReport, Health, IntegrationRecord},
@@ -34,6 +34,10 @@ pub(super) struct Reports {
     pub(super) counts_replays: bool,
     /// Of the newest replay that has messages among `done`.
     pub(super) replayed: Option<(LogPosition, ReplayCounts)>,
+    /// By offset: the expired messages that are not done yet.
+    pub(super) expiring: BTreeMap<u64, Expired>,
+    /// How many of `done` have expired, and those of them that were not sent.
+    expired: (u64, Vec<u64>),
 }
 
 impl Reports {
@@ -48,6 +52,8 @@ impl Reports {
             last_sent: None,
             counts_replays: false,
             replayed: None,
+            expiring: BTreeMap::new(),
+            expired: (0, Vec::new()),
         }
     }
 
@@ -59,8 +65,12 @@ impl Reports {
 
     pub(super) fn add_done(&mut self, message: &Message) {
         self.done.push(message.offset());
+        let expired = self.expiring.remove(&message.offset());
+        let is_unsent = expired == Some(Expired::Unsent);
+        self.expired.0 += u64::from(expired.is_some());
+        self.expired.1.extend(is_unsent.then_some(message.offset()));
         match self.counts_of(message) {
-            Some(counts) if message.is_filtered => counts.filtered += 1,
+            Some(counts) if message.is_filtered || is_unsent => counts.filtered += 1,
             Some(counts) => counts.delivered += 1,
             None => {}
         }
@@ -133,9 +143,6 @@ impl Reports {
     ) -> ForwardingReport {
         self.last_sent = Some(now);
         self.committing = Some((self.done.len(), self.dead_letters.len()));
-        let mut done = std::mem::take(&mut self.done);
-        done.sort_unstable();
-        let runs = done.chunk_by(|offset, next| offset + 1 == *next);
         let dead_letters = (self.dead_count > 0).then(|| Block {
             data: std::mem::take(&mut self.dead_letters).into(),
             records: std::mem::take(&mut self.dead_count),
@@ -147,10 +154,15 @@ impl Reports {
         ForwardingReport {
             spool,
             owner,
-            done: runs.map(|run| run[0]..run[0] + run.len() as u64).collect(),
+            done: runs(std::mem::take(&mut self.done)),
             dead_letters,
             health,
         }
+    }
+
+    pub(super) fn take_expired(&mut self) -> (u64, Vec<Range<u64>>) {
+        let (messages, unsent) = std::mem::take(&mut self.expired);
+        (messages, runs(unsent))
     }
 
     pub(super) fn is_committed(&self) -> bool {
@@ -165,6 +177,12 @@ impl Reports {
     pub(super) fn handle_committed(&mut self) {
         self.committing = None;
     }
+}
+
+fn runs(mut offsets: Vec<u64>) -> Vec<Range<u64>> {
+    offsets.sort_unstable();
+    let runs = offsets.chunk_by(|offset, next| offset + 1 == *next);
+    runs.map(|run| run[0]..run[0] + run.len() as u64).collect()
 }
 
 fn shorten(error: &str) -> &str {

@@ -2,7 +2,15 @@
 
 use std::{fmt, time::Duration};
 
-use crate::state::integrations::{Integration, IntegrationRecord, MessageId};
+use crate::{
+    ids::ClientId,
+    protocol::{
+        body::Remaining,
+        origin::{MessageKind, SiteOrigin},
+    },
+    state::integrations::{Integration, IntegrationRecord, MessageId},
+    time::{ClusterTime, MessageTime},
+};
 
 /// One attempt to deliver a batch. It must come back to the forwarder with its response.
 #[derive(Debug)]
@@ -27,6 +35,18 @@ pub struct Message {
     pub(super) edits: u32,
     /// The transform had no result for it.
     pub(super) is_filtered: bool,
+    /// See [`IntegrationRecord::remaining`].
+    pub(super) known_since: Option<ClusterTime>,
+    /// No later message waits for it.
+    pub(super) may_be_withheld: bool,
+}
+
+/// What a target has done with an expired message that it calls delivered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Expired {
+    /// Streams and integrations get it, but no subscriber.
+    SentAsHistory,
+    Unsent,
 }
 
 /// Error texts are shown to users, so they must not contain secrets.
@@ -70,6 +90,8 @@ impl Message {
             confirmed_results: 0,
             edits: 0,
             is_filtered: false,
+            known_since: None,
+            may_be_withheld: false,
         }
     }
 
@@ -85,6 +107,8 @@ impl Message {
         IntegrationRecord::set_key_hash(&mut bytes, self.key());
         Self {
             result: number,
+            known_since: self.known_since,
+            may_be_withheld: self.may_be_withheld,
             ..Self::new(self.offset, bytes)
         }
     }
@@ -106,6 +130,39 @@ impl Message {
         let record = self.record();
         let id = record.id(integration, self.offset);
         (id.of_nth_result(self.result), record)
+    }
+
+    /// A target with subscribers asks this at the moment of sending. At a withheld message, it sends no more of that key, and responds
+    /// with [`Response::Partial`] and no fault. `record` is this message's own.
+    pub fn remaining(&self, record: &IntegrationRecord<'_>, now: MessageTime) -> Remaining {
+        match record.remaining(now, self.known_since.unwrap_or(now.cluster)) {
+            Remaining::Withheld if !self.may_be_withheld => Remaining::Expired,
+            remaining => remaining,
+        }
+    }
+
+    /// What a bridge tells another Mainstay. `record` is this message's own.
+    pub fn origin(&self, record: &IntegrationRecord<'_>, kind: MessageKind) -> SiteOrigin {
+        SiteOrigin {
+            at: record.at,
+            serial: record.serial(self.offset),
+            // A source is 0 or a hash, so the results of different sources do not collide.
+            source: record.source() ^ u64::from(self.result),
+            kind,
+            client_id: ClientId(record.client_id.into()),
+        }
+    }
+
+    pub(super) fn is_withheld(&self, now: MessageTime) -> bool {
+        self.may_be_withheld && self.remaining(&self.record(), now) == Remaining::Withheld
+    }
+
+    pub(super) fn is_withheld_since(&self, now: MessageTime, known_since: ClusterTime) -> bool {
+        self.record().remaining(now, known_since) == Remaining::Withheld
+    }
+
+    pub(super) fn overtake(&mut self) {
+        self.may_be_withheld = false;
     }
 
     /// Messages with the same key stay in order.
@@ -149,6 +206,10 @@ impl TargetFault {
             error: error.to_string(),
             retry_after: None,
         }
+    }
+
+    pub(super) fn no_progress() -> Self {
+        Self::new("the target confirmed no message")
     }
 }
 

@@ -100,8 +100,7 @@ impl ResultBatch {
                 let before = self.results.len();
                 self.settle(delivered, rejected);
                 let is_stuck = self.results.len() == before;
-                let stuck =
-                    || is_stuck.then(|| TargetFault::new("the target confirmed no message"));
+                let stuck = || is_stuck.then(TargetFault::no_progress);
                 self.failure = fault.or_else(stuck).map(Response::Failed);
             }
             // The forwarder splits or retries the originals.

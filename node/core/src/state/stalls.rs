@@ -131,7 +131,11 @@ impl StallDetector {
         for (integration, status) in state.integrations().iter() {
             let spool = integration.spool;
             let cutoff = Duration::from_millis(integration.settings.batch_cutoff_ms.into());
-            let waiting = waited(spool);
+            // A backlog of withheld messages is no stall, and such a forwarder reports a request without a response as a failure.
+            let may_withhold = integration.settings.target.has_subscribers()
+                && integration_cause(state, integration, status) == StallCause::Unacknowledged
+                && storage_fault(spool).is_none();
+            let waiting = waited(spool).filter(|_| !may_withhold);
             let waiting = waiting.filter(|duration| *duration >= STALL_AFTER + cutoff);
             let failing = (status.health.is_failing && !integration.is_paused).then(|| {
                 let since = before.failing_since.get(&spool).copied().unwrap_or(now);

@@ -259,6 +259,8 @@ impl ObjectKey {
             | IntegrationEdit::ReplayDeadLetters { .. }
             | IntegrationEdit::SkipMessages { .. }
             | IntegrationEdit::SetProtocol { .. }
+            | IntegrationEdit::SetOrigins { .. }
+            | IntegrationEdit::CountExpired { .. }
             | IntegrationEdit::CountSkippedRows { .. } => Vec::new(),
         }
     }

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ids::{FolderId, LogPosition, ResourceId, SpaceId},
     state::{
-        integrations::{IntegrationSettings, StreamConnection},
-        spools::Block,
+        integrations::{IntegrationSettings, RemoteOrigins, StreamConnection},
+        spools::{Block, PartitionId},
     },
 };
 
@@ -70,6 +70,19 @@ pub enum IntegrationEdit {
         id: ResourceId,
         rows: u64,
     },
+    /// The forwarding node tells how many more messages have reached no subscriber because they had expired. From feature level 11.
+    CountExpired {
+        id: ResourceId,
+        messages: u64,
+        partition: PartitionId,
+        /// These leave the backlog here, so that the report that follows does not count them as delivered.
+        unsent: Vec<Range<u64>>,
+    },
+    /// The forwarding node tells what the last login of a bridge has agreed on. From feature level 11.
+    SetOrigins {
+        id: ResourceId,
+        origins: RemoteOrigins,
+    },
 }
 
 impl IntegrationEdit {
@@ -88,6 +101,11 @@ impl IntegrationEdit {
                 offsets, records, ..
             } => offsets.len() * 20 + records.data.len(),
             Self::SetProtocol { protocol, .. } => protocol.len(),
+            Self::CountExpired { unsent, .. } => unsent.len() * 20,
+            Self::SetOrigins { origins, .. } => match origins {
+                RemoteOrigins::Denied { state_topic } => state_topic.len(),
+                RemoteOrigins::Unsupported | RemoteOrigins::Accepted { .. } => 0,
+            },
             Self::SetPaused { .. }
             | Self::Delete { .. }
             | Self::DeleteConnection { .. }

@@ -8,7 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ids::{FolderId, LogPosition, ResourceId, SpaceId},
     protocol::topic::TopicFilter,
-    state::spools::{AtLimit, SpoolId},
+    state::{
+        integrations::Health,
+        spools::{AtLimit, SpoolId},
+    },
     time::WallTime,
 };
 
@@ -75,6 +78,21 @@ impl Integration {
     /// Whether it runs an export whose database has no stream connection, and so only collects.
     pub fn lacks_connection(&self) -> bool {
         self.stream.is_some() && self.settings.target.is_empty()
+    }
+
+    /// Whether it is a bridge that fails for lack of a connection, and so not because of a message.
+    pub fn is_link_down(&self, health: &Health) -> bool {
+        let error = health.last_error.as_ref().filter(|_| health.is_failing);
+        error.is_some_and(|(_, error)| self.is_link_error(error))
+    }
+
+    pub(crate) fn is_link_error(&self, error: &str) -> bool {
+        let starts = [
+            Health::CANNOT_CONNECT,
+            Health::CONNECTION_LOST,
+            Health::NO_RESPONSE,
+        ];
+        self.settings.target.is_bridge() && starts.iter().any(|start| error.starts_with(start))
     }
 
     /// Whether it ran in the backup that the cluster was restored from, and nobody has resumed or paused it since.
@@ -149,6 +167,11 @@ impl EncodedTarget {
     /// Whether it publishes in the integration's own space: field 5.
     pub fn republishes(&self) -> bool {
         self.0.first() == Some(&(5 << 3 | 2))
+    }
+
+    /// Whether the expiry of messages applies. The other targets are archives.
+    pub fn has_subscribers(&self) -> bool {
+        self.is_bridge() || self.republishes()
     }
 }
 

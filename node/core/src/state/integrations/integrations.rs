@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ids::{FolderId, Incarnation, ResourceId, SpaceId},
     state::{
-        integrations::{Integration, IntegrationStatus, StreamConnection},
+        integrations::{Integration, IntegrationStatus, RemoteOrigins, StreamConnection},
         spools::SpoolId,
     },
     time::WallTime,
@@ -25,6 +25,9 @@ pub struct Integrations {
     connections: OrdMap<(FolderId, Arc<str>), Arc<StreamConnection>>,
     /// Of the last login of each bridge.
     protocols: OrdMap<SpoolId, Arc<str>>,
+    origins: OrdMap<SpoolId, RemoteOrigins>,
+    /// Messages that reached no subscriber because they had expired, if there were any.
+    expired: OrdMap<SpoolId, u64>,
     /// Messages for which the transform had no result, if there were any.
     filtered: OrdMap<SpoolId, u64>,
     /// Rows that the target's table confirmed and did not add, if there were any.
@@ -51,8 +54,10 @@ pub enum Record {
     /// From feature level 8, as the next one.
     Protocol(SpoolId, Arc<str>),
     Filtered(SpoolId, u64),
-    /// This record needs feature level 11.
+    /// The records from here on need feature level 11.
     SkippedRows(SpoolId, u64),
+    Expired(SpoolId, u64),
+    Origins(SpoolId, RemoteOrigins),
 }
 
 impl IntegrationRoutes {
@@ -138,6 +143,14 @@ impl Integrations {
         self.protocols.get(&spool).map(|protocol| &**protocol)
     }
 
+    pub fn origins(&self, spool: SpoolId) -> Option<&RemoteOrigins> {
+        self.origins.get(&spool)
+    }
+
+    pub fn expired(&self, spool: SpoolId) -> u64 {
+        self.expired.get(&spool).copied().unwrap_or(0)
+    }
+
     pub fn filtered(&self, spool: SpoolId) -> u64 {
         self.filtered.get(&spool).copied().unwrap_or(0)
     }
@@ -203,6 +216,7 @@ impl Integrations {
         let present = self.of_spool(spool);
         if present.is_some_and(|one| one.settings.target != integration.settings.target) {
             self.protocols.remove(&spool);
+            self.origins.remove(&spool);
         }
         let status = self.status(spool).cloned().unwrap_or_default();
         self.owners.entry(status.owner).or_default().insert(spool);
@@ -211,6 +225,14 @@ impl Integrations {
 
     pub(crate) fn set_protocol(&mut self, spool: SpoolId, protocol: Arc<str>) {
         self.protocols.insert(spool, protocol);
+    }
+
+    pub(crate) fn set_origins(&mut self, spool: SpoolId, origins: RemoteOrigins) {
+        self.origins.insert(spool, origins);
+    }
+
+    pub(crate) fn count_expired(&mut self, spool: SpoolId, messages: u64) {
+        *self.expired.entry(spool).or_default() += messages;
     }
 
     pub(crate) fn count_filtered(&mut self, spool: SpoolId, messages: u64) {
@@ -256,6 +278,8 @@ impl Integrations {
         self.protocols.remove(&spool);
         self.filtered.remove(&spool);
         self.skipped_rows.remove(&spool);
+        self.expired.remove(&spool);
+        self.origins.remove(&spool);
         self.remove_route(integration.space, spool);
     }
 
@@ -304,6 +328,10 @@ impl Integrations {
         let filtered = filtered.map(|(spool, messages)| Record::Filtered(*spool, *messages));
         let skipped = self.skipped_rows.iter();
         let skipped = skipped.map(|(spool, rows)| Record::SkippedRows(*spool, *rows));
+        let expired = self.expired.iter();
+        let expired = expired.map(|(spool, messages)| Record::Expired(*spool, *messages));
+        let origins = self.origins.iter();
+        let origins = origins.map(|(spool, origins)| Record::Origins(*spool, origins.clone()));
         totals
             .into_iter()
             .chain(connections)
@@ -311,6 +339,8 @@ impl Integrations {
             .chain(protocols)
             .chain(filtered)
             .chain(skipped)
+            .chain(expired)
+            .chain(origins)
     }
 
     /// # Errors
@@ -344,6 +374,16 @@ impl Integrations {
                 self.of_spool(spool)
                     .ok_or("a count of skipped rows follows its integration")?;
                 self.count_skipped_rows(spool, rows);
+            }
+            Record::Expired(spool, messages) => {
+                self.of_spool(spool)
+                    .ok_or("a count of expired messages follows its integration")?;
+                self.count_expired(spool, messages);
+            }
+            Record::Origins(spool, origins) => {
+                self.of_spool(spool)
+                    .ok_or("the response to origins follows its integration")?;
+                self.set_origins(spool, origins);
             }
         }
         Ok(())

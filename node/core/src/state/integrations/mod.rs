@@ -24,4 +24,4 @@ pub use integration::{EncodedTarget, Integration, IntegrationSettings, StreamCon
 pub use integrations::{IntegrationRoutes, Integrations, Record};
 pub use provenance::Provenance;
 pub use record::{Failure, IntegrationRecord, MessageId};
-pub use status::{ForwardingReport, Health, IntegrationStatus};
+pub use status::{ForwardingReport, Health, IntegrationStatus, RemoteOrigins};

@@ -31,6 +31,20 @@ pub struct Health {
     pub last_error: Option<(WallTime, Arc<str>)>,
 }
 
+/// What the remote of a bridge has responded to the offer of origins; see [`crate::protocol::origin`]. New variants go to the end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RemoteOrigins {
+    Unsupported,
+    /// The login is anonymous, or may not publish this topic.
+    Denied {
+        state_topic: Arc<str>,
+    },
+    /// With the seconds by which this cluster's clock was ahead of the remote's; 0 unless they differed by over a minute.
+    Accepted {
+        clock_difference: i64,
+    },
+}
+
 /// What the owner of an integration has achieved since its last report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForwardingReport {
@@ -45,6 +59,11 @@ pub struct ForwardingReport {
 }
 
 impl Health {
+    /// The errors that mean a broken link begin with one of these three, since a stored struct cannot gain a field.
+    pub const CANNOT_CONNECT: &str = "cannot connect to";
+    pub const CONNECTION_LOST: &str = "lost the connection to";
+    pub const NO_RESPONSE: &str = "a request has had no response for";
+
     /// The last error without what the target has said, which may quote a payload.
     ///
     /// Targets put that after a `": "`. Why there is no connection, or why a secret cannot be read, is the node's own text.
@@ -53,7 +72,9 @@ impl Health {
         if error.starts_with("target.") {
             return Some(error);
         }
-        let own_parts = usize::from(error.starts_with("cannot connect to "));
+        let own_parts = usize::from(
+            error.starts_with(Self::CANNOT_CONNECT) || error.starts_with(Self::CONNECTION_LOST),
+        );
         let end = error.match_indices(": ").nth(own_parts);
         Some(&error[..end.map_or(error.len(), |(at, _)| at)])
     }
@@ -89,6 +110,7 @@ mod tests {
             ("the broker closed the connection", ": 4711"),
             ("cannot connect to http://h:1: nothing listens there", ""),
             ("cannot connect to mqtt://h:1: the broker refused", ": 4711"),
+            ("lost the connection to h:1: the broker closed it", ": 4711"),
         ] {
             let health = Health {
                 is_failing: true,

@@ -201,6 +201,23 @@ impl Replica {
                 let spool = self.integration(id)?.spool;
                 self.integrations.count_skipped_rows(spool, *rows);
             }
+            IntegrationEdit::CountExpired {
+                id,
+                messages,
+                partition,
+                unsent,
+            } => {
+                let spool = self.integration(id)?.spool;
+                if partition.spool != spool {
+                    return Err(Conflict::Stale);
+                }
+                self.integrations.count_expired(spool, *messages);
+                self.complete_forwarded(step, *partition, unsent, 0, *messages);
+            }
+            IntegrationEdit::SetOrigins { id, origins } => {
+                let spool = self.integration(id)?.spool;
+                self.integrations.set_origins(spool, origins.clone());
+            }
             IntegrationEdit::SetConnection(connection) => {
                 self.integrations
                     .set_connection(Arc::new(connection.clone()));
