@@ -6,9 +6,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::{StreamExt, future::BoxFuture, stream};
 use mainstay_core::{
-    forwarding::{Message, Response, TargetFault, TargetLimits},
+    forwarding::{Expired, Message, Response, TargetFault, TargetLimits},
     ids::SpaceId,
-    protocol::codec::QoS,
+    protocol::{body::Remaining, codec::QoS},
     shard::{ApiPublishError, InboundAction, Original},
     state::integrations::IntegrationRecord,
 };
@@ -86,36 +86,15 @@ impl Republisher {
     ) -> Progress {
         let (node, mut progress) = (self.node.wait().await, Progress::default());
         for index in indexes {
-            let record = messages[index].record();
-            let mut message = InboundMessage {
-                topic: record.topic.to_owned(),
-                // The lowest that is confirmed.
-                qos: QoS::AtLeastOnce,
-                retain: record.is_retained,
-                payload: Bytes::copy_from_slice(record.body.payload),
-                properties: Bytes::copy_from_slice(record.body.properties),
-                expiry: record.body.expiry,
-                is_spooled: false,
-                original: Some(Arc::new(Original {
-                    key: messages[index].key(),
-                    at: record.at,
-                    device: record.device,
-                    client_id: record.client_id.to_owned(),
-                    username: record.username.to_owned(),
-                    is_replayed: record.replay().is_some(),
-                    is_from_site: record.source() != 0,
-                    is_expired: false,
-                })),
-                read_error: None,
-            };
-            match self.publish_paced(&**node, &mut message, deadline).await {
-                Ok(()) => progress.delivered.push(index),
-                Err(Unpublished::Refused(error)) => {
-                    progress
-                        .rejected
-                        .push((index, self.describe(&record, error)));
+            let message = &messages[index];
+            match self.publish_paced(&**node, message, deadline).await {
+                None => break,
+                Some(Ok(())) => progress.delivered.push(index),
+                Some(Err(Unpublished::Refused(error))) => {
+                    let error = self.describe(&message.record(), error);
+                    progress.rejected.push((index, error));
                 }
-                Err(Unpublished::Postponed(postponed)) => {
+                Some(Err(Unpublished::Postponed(postponed))) => {
                     progress.postponed = Some(postponed);
                     break;
                 }
@@ -133,23 +112,65 @@ impl Republisher {
         }
     }
 
+    /// `None` if the message is withheld.
     async fn publish_paced(
         &self,
         node: &dyn LocalNode,
-        message: &mut InboundMessage,
+        message: &Message,
         deadline: Instant,
-    ) -> Result<(), Unpublished> {
-        let mut turn = None;
+    ) -> Option<Result<(), Unpublished>> {
+        let (record, mut turn) = (message.record(), None);
+        let mut local = to_local(node, message, &record);
         loop {
-            let result = node.try_publish(message).await;
+            match message.remaining(&record, node.message_time()) {
+                Remaining::Unlimited => {}
+                Remaining::Seconds(seconds) => {
+                    (local.expiry, local.received_at) = (Some(seconds), node.now())
+                }
+                Remaining::Withheld => return None,
+                Remaining::Expired => local.make_history(record.at),
+            }
+            let result = node.try_publish(&mut local).await;
+            if result.is_ok() && local.is_history() {
+                node.count_expired(message.offset(), Expired::SentAsHistory);
+            }
             if result != Err(Unpublished::Postponed(RATE_LIMITED)) || Instant::now() >= deadline {
-                return result;
+                return Some(result);
             }
             match turn {
                 None => turn = Some(self.rate_turn.lock().await),
                 Some(_) => sleep(RATE_PAUSE).await,
             }
         }
+    }
+}
+
+fn to_local(
+    node: &dyn LocalNode,
+    message: &Message,
+    record: &IntegrationRecord<'_>,
+) -> InboundMessage {
+    InboundMessage {
+        topic: record.topic.to_owned(),
+        // The lowest that is confirmed.
+        qos: QoS::AtLeastOnce,
+        retain: record.is_retained,
+        payload: Bytes::copy_from_slice(record.body.payload),
+        properties: Bytes::copy_from_slice(record.body.properties),
+        expiry: record.body.expiry,
+        received_at: node.now(),
+        is_spooled: false,
+        original: Some(Arc::new(Original {
+            key: message.key(),
+            at: record.at,
+            device: record.device,
+            client_id: record.client_id.to_owned(),
+            username: record.username.to_owned(),
+            is_replayed: record.replay().is_some(),
+            is_from_site: record.source() != 0,
+            is_expired: false,
+        })),
+        read_error: None,
     }
 }
 

@@ -5,10 +5,14 @@ use std::{fmt, sync::Arc};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use mainstay_core::{
-    forwarding::{Message, Response},
-    protocol::codec::QoS,
+    forwarding::{Expired, Message, Response},
+    protocol::{
+        body::{Expiry, Remaining},
+        codec::QoS,
+    },
     shard::{ApiPublishError, Original},
-    state::integrations::Integration,
+    state::integrations::{Integration, IntegrationRecord, RemoteOrigins},
+    time::{ClusterTime, MessageTime, Moment, WallTime},
 };
 use mainstay_outbound::AddressPolicy;
 
@@ -47,8 +51,19 @@ pub trait LocalNode: fmt::Debug + Send + Sync {
     /// Why there is no connection or no progress, for the integration's status; `None` when that has ended.
     fn set_connection_error(&self, error: Option<String>);
 
-    /// The protocol of the last login, for the integration's status.
-    fn set_protocol(&self, _protocol: &'static str) {}
+    /// What the last login has agreed on, for the integration's status.
+    fn set_login(&self, protocol: &'static str, origins: RemoteOrigins);
+
+    /// The protocol of the last login to this target, by any node and before any restart.
+    fn last_protocol(&self) -> Option<String>;
+
+    /// The monotonic clock, which also counts the time that the machine was suspended.
+    fn now(&self) -> Moment;
+
+    fn message_time(&self) -> MessageTime;
+
+    /// Precedes the response that calls the message at this offset delivered.
+    fn count_expired(&self, offset: u64, expired: Expired);
 
     /// One attempt to publish in the integration's registry or broker. Returns when a PUBACK would be sent, or when the
     /// message is a committed dead letter or dropped. Attempts for one topic must not overlap, or their order is lost.
@@ -89,12 +104,52 @@ pub struct InboundMessage {
     /// Both as in [`mainstay_core::protocol::body::BodyRef`].
     pub properties: Bytes,
     pub expiry: Option<u32>,
+    /// When `expiry` was left.
+    pub received_at: Moment,
     /// As in [`mainstay_core::shard::Bridged`]; `false` at first.
     pub is_spooled: bool,
     /// As in [`mainstay_core::shard::Bridged`].
     pub original: Option<Arc<Original>>,
     /// Why the packet cannot be read. The message then has no topic, and the packet as its payload.
     pub read_error: Option<String>,
+}
+
+impl InboundMessage {
+    /// What its wait in this node's memory has left of its expiry. A monotonic clock measures that, so it is never withheld.
+    pub fn remaining(&self, now: Moment) -> Remaining {
+        let expiry = self
+            .expiry
+            .map(|seconds| Expiry::new(ClusterTime(self.received_at.0), seconds));
+        expiry.map_or(Remaining::Unlimited, |expiry| {
+            expiry.remaining(ClusterTime(now.0).into())
+        })
+    }
+
+    /// Whether only streams and integrations get it.
+    pub fn is_history(&self) -> bool {
+        self.original.as_ref().is_some_and(|one| one.is_expired)
+    }
+
+    /// `at` dates a message that has no original.
+    pub fn make_history(&mut self, at: WallTime) {
+        // The key of a message without a client is the device of its topic, or else the topic.
+        let keyed = IntegrationRecord {
+            topic: &self.topic,
+            client_id: &self.topic,
+            ..IntegrationRecord::default()
+        };
+        let known = self.original.as_deref();
+        self.original = Some(Arc::new(Original {
+            key: known.map_or_else(|| keyed.hashed_key(), |one| one.key),
+            at: known.map_or(at, |one| one.at),
+            device: known.and_then(|one| one.device),
+            client_id: known.map(|one| one.client_id.clone()).unwrap_or_default(),
+            username: known.map(|one| one.username.clone()).unwrap_or_default(),
+            is_replayed: known.is_some_and(|one| one.is_replayed),
+            is_from_site: known.is_some_and(|one| one.is_from_site),
+            is_expired: true,
+        }));
+    }
 }
 
 /// The cause, and the remedy.

@@ -90,6 +90,9 @@ pub(crate) fn remedy(
 ) -> Remedy {
     let integration = state.integrations().of_spool(spool);
     let is_memberless = (state.groups().get(spool)).is_some_and(|group| group.members.is_empty());
+    let is_link_down = integration
+        .zip(state.integrations().status(spool))
+        .is_some_and(|(one, status)| one.is_link_down(&status.health));
     let (cause_text, advice, verb) = match cause {
         StallCause::DataGroupUnavailable => return of_data_group(state, spool),
         StallCause::NoMember if is_memberless => (
@@ -123,6 +126,11 @@ pub(crate) fn remedy(
             "",
         ),
         StallCause::Paused => ("it is paused", "resume it", "resume"),
+        StallCause::Failing if is_link_down => (
+            "it has no connection to the other broker",
+            "check the link and that broker; its status has the error",
+            "status",
+        ),
         StallCause::Failing => (
             "it keeps failing",
             "repair the target or skip the blocking message; its status has the error",

@@ -288,6 +288,10 @@ impl Forwarder {
             if messages.is_empty() {
                 continue;
             }
+            // The clock may have been corrected since the last attempt.
+            for message in &messages {
+                self.reports.expiring.remove(&message.offset());
+            }
             // An edited transform has other results.
             for message in messages.iter_mut().filter(|one| one.edits != self.edits) {
                 (message.edits, message.confirmed_results) = (self.edits, 0);
@@ -380,19 +384,21 @@ impl Forwarder {
         self.filtered_in_response = messages;
     }
 
-    /// Precedes the response that calls the message at this offset delivered.
+    /// From feature level 11 on, this call precedes the response that calls the message at this offset delivered.
     pub fn count_expired(&mut self, offset: u64, expired: Expired) {
         self.reports.expiring.insert(offset, expired);
     }
 
-    /// From feature level 11 on, this edit precedes the report that [`Self::poll_report`] has just returned.
+    /// To be proposed before the report that [`Self::poll_report`] has just returned, and taken before its command.
     pub fn take_expired(&mut self) -> Option<IntegrationEdit> {
         let (messages, unsent) = self.reports.take_expired();
-        (messages > 0).then_some(IntegrationEdit::CountExpired {
+        let replayed = self.reports.replayed.as_mut();
+        (messages > 0).then(|| IntegrationEdit::CountExpired {
             id: self.integration.id,
             messages,
             partition: self.partition,
             unsent,
+            replayed: replayed.map(|(id, counts)| (*id, std::mem::take(&mut counts.filtered))),
         })
     }
 
@@ -536,7 +542,7 @@ impl Forwarder {
     fn is_slot_needed(&self) -> bool {
         let is_due = |message: &Message| !self.withholding.would_withhold(message);
         self.free_batch().is_none()
-            && (self.delayed.len() > 0 || self.pending.messages().any(is_due))
+            && (self.delayed.retries() > 0 || self.pending.messages().any(is_due))
     }
 
     fn wake_withheld(&mut self) {

@@ -7,13 +7,18 @@ use proptest::prelude::*;
 use super::*;
 use crate::{
     ids::{Incarnation, LogPosition, ResourceId, SpaceId},
+    protocol::{
+        body::{BodyRef, Remaining},
+        origin::MessageKind,
+    },
     state::{
         integrations::{
-            EncodedTarget, Health, Integration, IntegrationRecord, IntegrationSettings, MessageId,
+            Arrival, EncodedTarget, Health, Integration, IntegrationEdit, IntegrationRecord,
+            IntegrationSettings, MessageId,
         },
         spools::{AtLimit, SpoolId, SpoolRecord, Spools},
     },
-    time::{ClusterTime, Moment, WallTime},
+    time::{ClusterTime, MessageTime, Moment, WallTime},
 };
 
 struct Rig {
@@ -211,6 +216,170 @@ fn down() -> Response {
 
 fn deferred() -> Response {
     Response::Deferred("500".into())
+}
+
+/// The messages of these tests arrive at 1 s by both clocks.
+impl Rig {
+    fn bridge() -> Self {
+        Self::new(1, |settings| {
+            settings.target = EncodedTarget(vec![4 << 3 | 2, 0].into());
+            (settings.batch_size, settings.retry_attempts) = (10, Some(0));
+        })
+    }
+
+    fn publish_expiring(&mut self, count: usize, seconds: u32) {
+        let arrival = time(1, 1);
+        let record = IntegrationRecord {
+            topic: "t",
+            body: BodyRef {
+                expiry: Some(seconds),
+                ..BodyRef::default()
+            },
+            arrival: Some(Arrival {
+                wall: arrival.wall,
+                cluster: arrival.cluster,
+                kind: MessageKind::Live,
+            }),
+            ..Default::default()
+        };
+        let (partition, block) = (
+            self.integration.spool.partition(),
+            record.to_block(arrival.cluster),
+        );
+        for _ in 0..count {
+            self.spools.append(partition, &block, AtLimit::DropOldest);
+        }
+        self.update();
+    }
+
+    /// What the target would find in the next request, which it confirms.
+    fn judge(&mut self, now: MessageTime) -> Vec<Remaining> {
+        self.forwarder.set_message_time(now);
+        let request = (0..3).find_map(|_| {
+            self.settle();
+            self.poll()
+        });
+        let Some(request) = request else {
+            return Vec::new();
+        };
+        let messages = request.messages.iter();
+        let remaining = messages
+            .map(|one| one.remaining(&one.record(), now))
+            .collect();
+        self.respond(request, Response::Delivered);
+        remaining
+    }
+}
+
+/// In seconds, on a node that has restarted at 2 s by the cluster clock.
+fn time(cluster: u64, wall: i64) -> MessageTime {
+    MessageTime {
+        cluster: ClusterTime(cluster * 1_000),
+        wall: WallTime(wall * 1_000_000_000),
+        interrupted_until: ClusterTime(2_000),
+    }
+}
+
+#[test]
+fn a_withheld_message_waits_without_a_failure_until_the_clocks_agree() {
+    for (later, remaining) in [
+        (time(3, 3), Remaining::Seconds(8)),
+        (time(11, 100), Remaining::Expired),
+    ] {
+        let mut rig = Rig::bridge();
+        rig.publish_expiring(1, 10);
+        assert_eq!(rig.judge(time(2, 100)), []);
+        assert!(rig.forwarder.is_withholding());
+        assert_eq!((rig.backlog(), &rig.health), (1, &Health::default()));
+        assert_eq!(rig.judge(later), [remaining]);
+    }
+}
+
+#[test]
+fn a_later_message_overtakes_more_withheld_ones_than_the_window_holds() {
+    let mut rig = Rig::bridge();
+    rig.publish_expiring(9_000, 10);
+    assert_eq!(rig.judge(time(2, 100)), []);
+    rig.publish_expiring(1, 600);
+    rig.publish_expiring(1, 10);
+    for _ in 0..900 {
+        assert_eq!(rig.judge(time(2, 100)), [Remaining::Expired; 10]);
+    }
+    assert_eq!(rig.judge(time(2, 100)), [Remaining::Seconds(501)]);
+    assert_eq!(rig.judge(time(2, 100)), []);
+}
+
+#[test]
+fn a_corrected_clock_releases_a_message_that_the_search_has_passed() {
+    let mut rig = Rig::bridge();
+    rig.publish_expiring(10, 10);
+    rig.publish_expiring(1, 600);
+    assert_eq!(rig.judge(time(2, 9_000)), []);
+    assert_eq!(rig.judge(time(2, 100)), [Remaining::Expired; 10]);
+    assert_eq!(rig.judge(time(2, 100)), [Remaining::Seconds(501)]);
+}
+
+#[test]
+fn a_message_that_becomes_withheld_during_its_request_is_no_failure() {
+    let mut rig = Rig::bridge();
+    rig.publish_expiring(1, 10);
+    rig.forwarder.set_message_time(time(2, 2));
+    let request = rig.expect(&[0]);
+    rig.forwarder.set_message_time(time(2, 100));
+    let nothing = Response::Partial {
+        delivered: Vec::new(),
+        rejected: Vec::new(),
+        fault: None,
+    };
+    rig.respond(request, nothing);
+    assert_eq!(rig.judge(time(2, 100)), []);
+    assert_eq!((rig.backlog(), &rig.health), (1, &Health::default()));
+}
+
+#[test]
+fn expired_messages_are_counted_when_they_are_done() {
+    let mut rig = Rig::bridge();
+    rig.publish("abc");
+    let request = rig.expect(&[0, 1, 2]);
+    rig.forwarder.count_expired(0, Expired::SentAsHistory);
+    rig.forwarder.count_expired(1, Expired::Unsent);
+    assert_eq!(rig.forwarder.take_expired(), None);
+    rig.respond(request, Response::Delivered);
+    let Some(IntegrationEdit::CountExpired {
+        messages, unsent, ..
+    }) = rig.forwarder.take_expired()
+    else {
+        panic!("two have expired");
+    };
+    assert_eq!(
+        (messages, Vec::from_iter(unsent.into_iter().flatten())),
+        (2, vec![1])
+    );
+}
+
+#[test]
+fn a_broken_link_uses_up_no_retry_and_lengthens_no_pause() {
+    let mut rig = Rig::bridge();
+    rig.publish("a");
+    let pauses = [(); 4].map(|()| {
+        let (pause, request) = rig.wait();
+        let error = format!("{} h:1: closed", Health::CONNECTION_LOST);
+        rig.respond(request, TargetFault::new(error).into());
+        pause
+    });
+    assert_eq!(pauses, [0, 2_000, 2_000, 2_000]);
+    assert!(rig.dead_letters.is_empty() && rig.integration.is_link_down(&rig.health));
+}
+
+#[test]
+fn the_results_of_a_message_have_different_origins() {
+    let original = Message::new(7, Box::default());
+    let origins = [0, 1].map(|number| {
+        let result = original.result(number, Box::default());
+        let origin = result.origin(&result.record(), MessageKind::Live);
+        (origin.serial, origin.source)
+    });
+    assert_eq!(origins, [(7, 0), (7, 1)]);
 }
 
 #[test]

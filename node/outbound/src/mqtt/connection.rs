@@ -21,6 +21,7 @@ use mainstay_core::{
             encode_disconnect, encode_pingreq, encode_puback, encode_publish, encode_subscribe,
             encode_subscribe5, frame,
         },
+        origin,
     },
 };
 use tokio::{
@@ -50,6 +51,7 @@ pub struct Connection {
     version: Version,
     limits: BrokerLimits,
     has_session: bool,
+    origins: Option<origin::Response>,
     input: Vec<u8>,
     /// Bytes of `input` that were returned as packets.
     consumed: usize,
@@ -106,6 +108,7 @@ impl Connection {
             version: connect.version,
             limits: BrokerLimits::new(Properties::default()),
             has_session: false,
+            origins: None,
             input: Vec::new(),
             consumed: 0,
             skipping: 0,
@@ -134,6 +137,11 @@ impl Connection {
     /// Whether the broker resumed a session.
     pub fn has_session(&self) -> bool {
         self.has_session
+    }
+
+    /// What the CONNACK says about an offer of origins. Only a Mainstay says anything.
+    pub fn origins(&self) -> Option<origin::Response> {
+        self.origins
     }
 
     /// The idle time before a ping. It starts as half of the keep-alive, or of the Server Keep Alive.
@@ -201,6 +209,11 @@ impl Connection {
 
     pub fn awaits_ping_response(&self) -> bool {
         self.pings > 0
+    }
+
+    /// Since when the broker has sent nothing although a ping awaits its response.
+    pub fn silent_since(&self) -> Option<Instant> {
+        self.awaits_ping_response().then_some(self.silent_since)
     }
 
     pub fn unsent_bytes(&self) -> usize {
@@ -351,7 +364,10 @@ impl Connection {
                 Some(Packet::Connack5(connack)) => {
                     let keep_alive = connack.properties.number(PropertyId::ServerKeepAlive);
                     let limits = BrokerLimits::new(connack.properties);
+                    let origins =
+                        origin::find(connack.properties).and_then(origin::Response::parse);
                     (self.has_session, self.limits) = (connack.session_present, limits);
+                    self.origins = origins;
                     if let Some(seconds @ 1..) = keep_alive {
                         self.ping_after = Duration::from_secs(seconds.into()) / 2;
                     }

@@ -1,15 +1,17 @@
 //! The sink of an integration while it is in use. Every error text passes through here, and loses its secrets.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use futures_util::future::BoxFuture;
 use mainstay_core::{
-    forwarding::{Message, Request, Response, TargetFault},
+    forwarding::{Expired, Message, Request, Response, TargetFault},
     ids::ResourceId,
     state::{
-        catalog::{Change, Edit},
         integrations::{Integration, IntegrationEdit},
-        replica::{Command, FeatureLevel},
+        replica::FeatureLevel,
     },
 };
 use mainstay_outbound::AddressPolicy;
@@ -24,15 +26,16 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::{
     cluster::control,
     integrations::{
-        inbound::Inbound, inbound_letters::InboundLetters, metrics::RequestCounters,
+        inbound::{Inbound, Login, command_of},
+        inbound_letters::InboundLetters,
+        metrics::RequestCounters,
         secret_watch::ResolvedTarget,
     },
     mqtt::shards::Publisher,
-    runtime::tasks::clock,
 };
 
-/// Between two attempts to store a bridge's protocol.
-const PROTOCOL_PAUSE: Duration = Duration::from_secs(1);
+/// Between two attempts to store a bridge's login.
+const LOGIN_PAUSE: Duration = Duration::from_secs(1);
 
 /// Dropping it cancels its requests.
 pub(super) struct TargetConnection {
@@ -50,6 +53,8 @@ pub(super) struct Sent {
     pub(super) filtered: u32,
     /// See [`Sink::take_skipped_rows`].
     pub(super) skipped_rows: u64,
+    /// By offset. Some may be of other requests.
+    pub(super) expired: Vec<(u64, Expired)>,
 }
 
 struct Shared {
@@ -60,6 +65,7 @@ struct Shared {
     sink: Result<Arc<dyn Sink>, String>,
     /// Takes the replayed dead letters of inbound messages, also if the target is no longer a bridge.
     local: Republisher,
+    node: Arc<Inbound>,
     scrubber: Scrubber,
     counters: RequestCounters,
     cancelled: CancellationToken,
@@ -84,24 +90,23 @@ impl TargetConnection {
         });
         let (error_sender, mut errors) = watch::channel(sink.as_ref().err().cloned());
         errors.mark_changed();
-        let (protocol, protocols) = watch::channel("");
-        let storing = store_protocols(control.clone(), integration.id, protocols);
+        let (login, logins) = watch::channel(None);
+        let storing = store_logins(control.clone(), integration.id, logins);
         let node = Arc::new(Inbound {
             integration: Arc::clone(&integration),
             dead_letters: InboundLetters::new(control.clone(), integration.spool),
             control,
             publisher,
             errors: error_sender,
-            protocol,
+            login,
+            expired: Mutex::default(),
         });
         let local = Republisher::of_inbound(integration.space, node.clone());
-        let running = sink.clone();
+        let (running, own) = (sink.clone(), Arc::clone(&node));
         let background = Box::pin(async move {
             if let Ok(sink) = &running {
-                tokio::join!(sink.run(node.clone()), storing);
+                tokio::join!(sink.run(own), storing);
             }
-            // It keeps the channel of errors open.
-            let _node = node;
             std::future::pending().await
         });
         let cancelled = CancellationToken::new();
@@ -112,6 +117,7 @@ impl TargetConnection {
             request_bytes: mainstay_targets::limits(&stored).request_bytes,
             sink,
             local,
+            node,
             scrubber: target.as_ref().map(Scrubber::new).unwrap_or_default(),
             counters: RequestCounters::of(&stored),
             cancelled: cancelled.clone(),
@@ -183,6 +189,7 @@ impl Shared {
         Sent {
             response: response.of_first(messages.len(), all),
             filtered,
+            expired: self.node.take_expired(),
             skipped_rows: self
                 .sink
                 .as_ref()
@@ -224,23 +231,35 @@ fn transformer(
     Some(Transformer::new(workers, folder, program))
 }
 
-/// Puts the protocol of each login into the replicated state, from which every node reports the status.
-async fn store_protocols(
+/// Puts what each login has agreed on into the replicated state, from which every node reports the status.
+async fn store_logins(
     control: control::Handle,
     id: ResourceId,
-    mut protocols: watch::Receiver<&'static str>,
+    mut logins: watch::Receiver<Option<Login>>,
 ) {
-    while protocols.changed().await.is_ok() {
-        let protocol: Arc<str> = Arc::from(*protocols.borrow_and_update());
-        let change = Command::Change(Box::new(Change {
-            at: clock::wall(),
-            edit: Edit::Integration(Box::new(IntegrationEdit::SetProtocol { id, protocol })),
-            operation: None,
-        }));
-        let has_level = control.state().level() >= FeatureLevel::RELEASE_0_4;
-        if !has_level || control.propose(change).await.is_err() {
-            tokio::time::sleep(PROTOCOL_PAUSE).await;
-            protocols.mark_changed();
+    while logins.changed().await.is_ok() {
+        let Some((protocol, origins)) = logins.borrow_and_update().clone() else {
+            continue;
+        };
+        let protocol = Arc::from(protocol);
+        let edits = [
+            (
+                FeatureLevel::RELEASE_0_4,
+                IntegrationEdit::SetProtocol { id, protocol },
+            ),
+            (
+                FeatureLevel::RELEASE_0_7,
+                IntegrationEdit::SetOrigins { id, origins },
+            ),
+        ];
+        for (level, edit) in edits {
+            while !logins.has_changed().unwrap_or(true) {
+                let has_level = control.state().level() >= level;
+                if has_level && control.propose(command_of(edit.clone())).await.is_ok() {
+                    break;
+                }
+                tokio::time::sleep(LOGIN_PAUSE).await;
+            }
         }
     }
 }

@@ -7,7 +7,6 @@ use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnord
 use mainstay_core::{
     forwarding::{Assignment, Forwarder, Request, TargetLimits},
     state::{
-        catalog::{Change, Edit},
         integrations::{ForwardingReport, Integration, IntegrationEdit},
         replica::{Command, FeatureLevel},
         spools::ChunkInfo,
@@ -23,6 +22,7 @@ use crate::{
     cluster::control,
     integrations::{
         connection::{Sent, TargetConnection},
+        inbound::command_of,
         replay,
         secret_watch::{ResolvedTarget, SecretWatch},
     },
@@ -119,7 +119,18 @@ impl Driver {
     fn start_due_work(&mut self) -> Duration {
         let (now, is_serving) = (clock::now(), self.node.control.is_serving());
         self.update_connection(is_serving);
-        self.forwarder.set_wall_clock(clock::wall());
+        let time = self.node.control.message_time();
+        self.forwarder.set_wall_clock(time.wall);
+        self.forwarder.set_message_time(time);
+        if self.forwarder.is_withholding()
+            && self
+                .node
+                .control
+                .state()
+                .is_held(self.forwarder.partition().spool)
+        {
+            self.forwarder.handle_full_backlog();
+        }
         if let Some(connection) = self.connection.as_ref().filter(|_| is_serving) {
             while let Some(request) = self.forwarder.poll_request(now) {
                 let sent = connection.send(request);
@@ -139,12 +150,13 @@ impl Driver {
         }
         if let Some(report) = self.forwarder.poll_report(now) {
             self.log(now, &report);
-            let (count, control) = (self.take_skipped_rows(), self.node.control.clone());
+            let counts = [self.take_skipped_rows(), self.forwarder.take_expired()];
+            let control = self.node.control.clone();
             let command = self.forwarder.command_for(report);
             self.running.push(Box::pin(async move {
-                // The count comes first, so that a status with the delivered messages has it too.
-                if let Some(count) = count {
-                    propose(control.clone(), count).await;
+                // The counts come first, so that a status with the delivered messages has them too.
+                for count in counts.into_iter().flatten() {
+                    propose(control.clone(), command_of(count)).await;
                 }
                 propose(control, command).await
             }));
@@ -160,17 +172,13 @@ impl Driver {
         }
     }
 
-    fn take_skipped_rows(&mut self) -> Option<Command> {
+    fn take_skipped_rows(&mut self) -> Option<IntegrationEdit> {
         let rows = std::mem::take(&mut self.skipped_rows);
         if rows == 0 || self.node.control.state().level() < FeatureLevel::RELEASE_0_7 {
             return None;
         }
         let id = self.forwarder.integration().id;
-        Some(Command::Change(Box::new(Change {
-            at: clock::wall(),
-            edit: Edit::Integration(Box::new(IntegrationEdit::CountSkippedRows { id, rows })),
-            operation: None,
-        })))
+        Some(IntegrationEdit::CountSkippedRows { id, rows })
     }
 
     fn feed_replay(&mut self) {
@@ -233,7 +241,13 @@ impl Driver {
                         response,
                         filtered,
                         skipped_rows,
+                        expired,
                     }) => {
+                        for (offset, expired) in expired {
+                            self.forwarder.count_expired(offset, expired);
+                        }
+                        self.forwarder
+                            .set_message_time(self.node.control.message_time());
                         self.skipped_rows += skipped_rows;
                         self.forwarder.count_filtered(filtered);
                         self.forwarder.handle_response(

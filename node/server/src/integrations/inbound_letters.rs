@@ -4,9 +4,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use mainstay_core::{
     ids::{Incarnation, ResourceId},
-    protocol::body::BodyRef,
+    protocol::{
+        body::{BodyRef, Remaining},
+        origin::MessageKind,
+    },
     state::{
-        integrations::{ForwardingReport, IntegrationRecord},
+        integrations::{Arrival, ForwardingReport, IntegrationRecord},
         replica::{Command, Outcome},
         spools::SpoolId,
     },
@@ -49,8 +52,19 @@ impl InboundLetters {
         device: Option<ResourceId>,
         error: &str,
     ) -> Result<(), Postponed> {
+        let (kind, expiry) = match message.remaining(clock::now()) {
+            Remaining::Unlimited => (MessageKind::Live, None),
+            Remaining::Seconds(seconds) => (MessageKind::Live, Some(seconds)),
+            Remaining::Withheld | Remaining::Expired => (MessageKind::Expired, message.expiry),
+        };
+        let now = self.control.message_time();
         let record = IntegrationRecord {
-            at: clock::wall(),
+            at: now.wall,
+            arrival: expiry.map(|_| Arrival {
+                wall: now.wall,
+                cluster: now.cluster,
+                kind,
+            }),
             device,
             topic: &message.topic,
             qos: message.qos,
@@ -58,7 +72,7 @@ impl InboundLetters {
             body: BodyRef {
                 payload: &message.payload,
                 properties: &message.properties,
-                expiry: message.expiry,
+                expiry,
             },
             ..IntegrationRecord::default()
         };

@@ -38,10 +38,11 @@ struct Observed<'a> {
     dead_letters: &'a Partition,
     limit_bytes: u64,
     filtered: u64,
+    expired: u64,
     now: ClusterTime,
 }
 
-pub const PER_INTEGRATION: [IntegrationMetric; 11] = [
+pub const PER_INTEGRATION: [IntegrationMetric; 12] = [
     IntegrationMetric {
         name: "mainstay_integration_backlog_messages",
         help: "Messages that the target of an integration has not confirmed yet",
@@ -92,6 +93,11 @@ pub const PER_INTEGRATION: [IntegrationMetric; 11] = [
         value: |one| one.filtered,
     },
     IntegrationMetric {
+        name: "mainstay_integration_expired_total",
+        help: "Messages of a bridge or a republishing integration that reached no subscriber because they had expired",
+        value: |one| one.expired,
+    },
+    IntegrationMetric {
         name: "mainstay_integration_dead_lettered_total",
         help: "Messages of an integration that became dead letters",
         value: |one| one.status.dead_lettered,
@@ -134,6 +140,7 @@ pub fn write_owned(state: &Replica, node: NodeId, now: ClusterTime, text: &mut S
             dead_letters: spools.partition(spool.dead_letters().partition())?,
             limit_bytes: limits.spool_bytes.saturating_mul(partitions.into()),
             filtered: state.integrations().filtered(spool),
+            expired: state.integrations().expired(spool),
             now,
         })
     });

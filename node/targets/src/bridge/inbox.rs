@@ -142,6 +142,7 @@ impl<'a> Inbox<'a> {
                 payload: Bytes::copy_from_slice(body.payload),
                 properties: Bytes::copy_from_slice(body.properties),
                 expiry: body.expiry,
+                received_at: self.node.now(),
                 is_spooled: false,
                 original: None,
                 read_error,
@@ -308,7 +309,12 @@ mod tests {
     use std::sync::Mutex;
 
     use futures_util::FutureExt;
-    use mainstay_core::protocol::codec::Properties;
+    use mainstay_core::{
+        forwarding::Expired,
+        protocol::{body::Remaining, codec::Properties},
+        state::integrations::RemoteOrigins,
+        time::{MessageTime, Moment},
+    };
 
     use super::*;
 
@@ -325,6 +331,22 @@ mod tests {
 
     impl LocalNode for Node {
         fn set_connection_error(&self, _: Option<String>) {}
+
+        fn set_login(&self, _: &'static str, _: RemoteOrigins) {}
+
+        fn last_protocol(&self) -> Option<String> {
+            None
+        }
+
+        fn now(&self) -> Moment {
+            Moment(5_000)
+        }
+
+        fn message_time(&self) -> MessageTime {
+            MessageTime::default()
+        }
+
+        fn count_expired(&self, _: u64, _: Expired) {}
 
         fn publish<'a>(
             &'a self,
@@ -367,6 +389,27 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         }
+    }
+
+    #[test]
+    fn the_wait_in_the_inbox_counts_towards_the_expiry() {
+        let node = Node::default();
+        let mut inbox = Inbox::new(&node);
+        let body = BodyRef {
+            expiry: Some(10),
+            ..BodyRef::default()
+        };
+        inbox.add(None, ("a".to_owned(), false), body, None);
+        let remaining =
+            [5_000, 9_000, 15_000].map(|now| inbox.ready[0].message.remaining(Moment(now)));
+        assert_eq!(
+            remaining,
+            [
+                Remaining::Seconds(10),
+                Remaining::Seconds(6),
+                Remaining::Expired
+            ]
+        );
     }
 
     #[tokio::test]

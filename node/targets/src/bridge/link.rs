@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mainstay_core::protocol::codec::{Kind, Packet, PacketId, QoS};
-use mainstay_outbound::mqtt::{self, BrokerReason, Connection, SkippedPublish};
+use mainstay_outbound::mqtt::{self, BrokerReason, Connection, RESPONSE_TIMEOUT, SkippedPublish};
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep_until, timeout_at},
@@ -12,17 +12,15 @@ use tokio::{
 use super::{
     inbox::Inbox,
     outbox::{Outbox, Request},
-    remote::{Remote, Session},
+    reconnect::{Reconnect, Urgency},
+    remote::{Dialect, Remote, Session},
     subscriptions::Subscriptions,
     topics::Topics,
 };
 use crate::sink::{LocalNode, Postponed};
 
-const FIRST_BACKOFF: Duration = Duration::from_millis(250);
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
-/// A connection that lasts so long resets the backoff, as a PUBACK does. A login alone does not: the remote may close
-/// each connection at once.
-const STABLE_AFTER: Duration = Duration::from_secs(10);
+/// While a PUBACK is awaited, a ping after so long tells a slow remote from a broken link.
+const PING_AFTER: Duration = Duration::from_secs(1);
 /// Inbound QoS 1 messages that an MQTT 5 remote may send ahead. So many pass one that waits.
 const RECEIVE_MAXIMUM: u16 = 4_096;
 /// Once the inbox has overflowed, since the remote has to send again what does not fit.
@@ -37,7 +35,9 @@ pub(super) struct Link<'a> {
     inbox: Inbox<'a>,
     outbox: Outbox,
     subscriptions: Subscriptions<'a>,
-    backoff: Duration,
+    reconnect: Reconnect,
+    /// Whether the remote keeps the bridge's state on this connection.
+    has_state: bool,
     receive_maximum: u16,
     /// Why there is no connection, or why a subscription was refused.
     error: Option<String>,
@@ -60,7 +60,8 @@ impl<'a> Link<'a> {
             inbox: Inbox::new(node),
             outbox: Outbox::new(remote.max_rate),
             subscriptions: Subscriptions::new(&topics.inbound),
-            backoff: FIRST_BACKOFF,
+            reconnect: Reconnect::new(),
+            has_state: false,
             receive_maximum: RECEIVE_MAXIMUM,
             error: None,
             stall: None,
@@ -73,27 +74,38 @@ impl<'a> Link<'a> {
             true => Session::Clean,
             false => Session::Persistent,
         };
-        let mut known = None;
+        let mut known = self
+            .node
+            .last_protocol()
+            .and_then(|name| Dialect::named(&name));
         loop {
-            let connecting = Box::pin(self.remote.connect(session, self.receive_maximum, known));
-            let ended = match self.inbox.advance_during(connecting).await {
+            let (remote, receive_maximum) = (self.remote, self.receive_maximum);
+            let login = move || Box::pin(remote.connect(session, receive_maximum, known));
+            let urgency = known.map_or(Urgency::Misconfigured, |_| Urgency::LinkDown);
+            let connecting = self.reconnect.log_in(urgency, login);
+            match self.inbox.advance_during(connecting).await {
                 Ok((connection, dialect)) => {
                     known = Some(dialect);
-                    self.node.set_protocol(dialect.name());
-                    self.serve(connection).await
+                    if let Err(error) = self.serve(connection, dialect).await {
+                        self.back_off(&error, Urgency::LinkDown).await;
+                    }
                 }
-                Err(error) => Err(error),
-            };
-            if let Err(error) = ended {
-                self.back_off(&error).await;
+                Err(failure) => {
+                    self.outbox.handle_failed_login();
+                    let urgency = if failure.is_lasting {
+                        Urgency::Misconfigured
+                    } else {
+                        urgency
+                    };
+                    self.back_off(&failure.error, urgency).await;
+                }
             }
         }
     }
 
-    async fn back_off(&mut self, error: &str) {
+    async fn back_off(&mut self, error: &str, urgency: Urgency) {
         self.set_error(Some(error.to_owned()));
-        let (end, requests) = (Instant::now() + self.backoff, &mut *self.requests);
-        self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
+        let (end, requests) = (self.reconnect.back_off(urgency), &mut *self.requests);
         let failing = async {
             while let Ok(Some(request)) = timeout_at(end, requests.recv()).await {
                 request.fail(error);
@@ -103,44 +115,56 @@ impl<'a> Link<'a> {
     }
 
     /// `Ok` if the connection was closed in order to open a new one.
-    async fn serve(&mut self, mut connection: Connection) -> Result<(), String> {
+    async fn serve(&mut self, mut connection: Connection, dialect: Dialect) -> Result<(), String> {
         let connected = Instant::now();
+        let (origins, state) = self
+            .remote
+            .announce(&mut connection, self.node.message_time().wall);
+        (self.has_state, self.outbox.state_in_flight) = (state.is_some(), state);
+        self.node.set_login(dialect.name(), origins);
         self.subscriptions.handle_connect(&connection);
         if self.subscriptions.is_complete() {
             self.set_error(None);
         }
-        let ended = self.exchange(&mut connection).await;
+        let ended = self.exchange(&mut connection, connected).await;
         self.inbox.handle_disconnect();
-        if connected.elapsed() >= STABLE_AFTER {
-            self.backoff = FIRST_BACKOFF;
-        }
+        self.reconnect.handle_end(connected.elapsed());
         if let Err(error) = ended {
-            self.outbox.handle_disconnect(&error);
-            return Err(error.to_string());
+            let description = self.remote.describe_loss(&error);
+            self.outbox
+                .handle_disconnect(&error, connection.version(), &description);
+            return Err(description);
         }
         self.inbox.advance_during(connection.disconnect()).await;
         Ok(())
     }
 
-    async fn exchange(&mut self, connection: &mut Connection) -> Result<(), mqtt::Error> {
+    async fn exchange(
+        &mut self,
+        connection: &mut Connection,
+        connected: Instant,
+    ) -> Result<(), mqtt::Error> {
+        let mut pinged = connected;
         loop {
             self.receive(connection)?;
             while let Some(id) = self.inbox.next_ack() {
                 connection.acknowledge(id);
             }
             self.subscriptions.send(connection)?;
-            self.outbox.send(connection, self.topics);
+            self.outbox.send(connection, self.topics, self.node);
             connection.keep_alive();
             let puback_due = self.outbox.puback_due();
             if puback_due.is_some_and(|due| due <= Instant::now()) {
                 return Err(mqtt::Error::Timeout);
             }
+            let check_due = self.check_link(connection, connected, &mut pinged)?;
             if self.inbox.needs_resend() && self.outbox.is_idle() {
                 self.receive_maximum = LOW_RECEIVE_MAXIMUM;
                 return Ok(());
             }
             let deadline = puback_due
                 .into_iter()
+                .chain(check_due)
                 .chain(self.outbox.send_due())
                 .chain(self.subscriptions.deadline())
                 .chain(self.update_stall())
@@ -151,6 +175,32 @@ impl<'a> Link<'a> {
                 Some(request) = self.requests.recv(), if self.outbox.is_idle() => self.outbox.start(request),
                 () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {}
             }
+        }
+    }
+
+    /// Pings while a PUBACK is late, and fails if the remote stays silent. Returns when to check again.
+    fn check_link(
+        &mut self,
+        connection: &mut Connection,
+        connected: Instant,
+        pinged: &mut Instant,
+    ) -> Result<Option<Instant>, mqtt::Error> {
+        let (now, timeout) = (Instant::now(), self.reconnect.ping_timeout);
+        let ping_due = self
+            .outbox
+            .puback_due()
+            .map(|due| (due - RESPONSE_TIMEOUT).max(*pinged) + PING_AFTER);
+        if !connection.awaits_ping_response() && ping_due.is_some_and(|due| due <= now) {
+            *pinged = now;
+            connection.ping();
+        }
+        match connection.silent_since().map(|since| since + timeout) {
+            Some(due) if due <= now => {
+                self.reconnect.handle_silence(connected.elapsed());
+                let error = format!("no response for {} s", timeout.as_secs());
+                Err(mqtt::Error::Socket(std::io::Error::other(error)))
+            }
+            due => Ok(due.or(ping_due)),
         }
     }
 
@@ -182,6 +232,12 @@ impl<'a> Link<'a> {
                 let error = std::io::Error::other(UNREQUESTED_QOS_2);
                 return Err(mqtt::Error::Socket(error));
             }
+            // No Local does not cover the will of the last connection, or the retained state.
+            Packet::Publish(publish)
+                if self.has_state && publish.topic == self.remote.state_topic =>
+            {
+                self.inbox.discard(publish.packet_id);
+            }
             Packet::Publish(publish) => match self.topics.local_topic(publish.topic) {
                 Some(topic) => self.inbox.push(topic, publish),
                 None => {
@@ -209,7 +265,7 @@ impl<'a> Link<'a> {
     fn handle_puback(&mut self, id: PacketId, refusal: Option<BrokerReason>) {
         let was_in_flight = self.outbox.handle_puback(id, refusal);
         if was_in_flight {
-            self.backoff = FIRST_BACKOFF;
+            self.reconnect.reset_backoff();
         }
     }
 

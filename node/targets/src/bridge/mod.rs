@@ -4,6 +4,7 @@
 
 mod server;
 
+mod reconnect;
 mod remote;
 mod topics;
 

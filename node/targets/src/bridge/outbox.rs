@@ -1,19 +1,24 @@
 //! The outbound request in progress. A message is delivered only when its PUBACK has arrived.
 //!
-//! A broker may refuse a message by closing the connection, and in MQTT 3.1.1 it has no other way. The messages that were
-//! in flight are then repeated one at a time, and one that keeps ending connections is rejected. A link that breaks
-//! during a long message looks the same, so the last of those connections must first carry as many bytes in pings.
+//! A broker may refuse a message by closing the connection. The messages that were in flight are then repeated one at a time, and one
+//! that keeps ending connections is rejected. In MQTT 5 that takes a reason code. In MQTT 3.1.1 a link that breaks during a long
+//! message looks the same, so no login may fail in between, and the last connection must first carry as many bytes in pings.
 
 use std::{collections::VecDeque, num::NonZeroU32, time::Duration};
 
 use mainstay_core::{
-    forwarding::{Message, Response, TargetFault},
-    protocol::codec::{self, Kind, PacketId, ReasonCode},
+    forwarding::{Expired, Message, Response, TargetFault},
+    protocol::{
+        body::Remaining,
+        codec::{self, Kind, PacketId, ReasonCode, Version},
+        origin::MessageKind,
+    },
 };
 use mainstay_outbound::mqtt::{self, BrokerReason, Connection, RESPONSE_TIMEOUT};
 use tokio::{sync::oneshot, time::Instant};
 
-use super::topics::Topics;
+use super::topics::{Topics, keeps_origins};
+use crate::sink::LocalNode;
 
 /// Messages in flight, unless the remote's Receive Maximum is lower.
 const WINDOW: usize = 256;
@@ -43,6 +48,8 @@ pub(super) struct Outbox {
     suspect: Option<Suspect>,
     /// The last PUBACK was a refusal. Mosquitto 2.0.11 closes the connection after one, which the next message did not cause.
     was_refused: bool,
+    /// The bridge's own state, while it counts towards the Receive Maximum.
+    pub(super) state_in_flight: Option<PacketId>,
 }
 
 /// The last message that was alone in flight at a close.
@@ -95,6 +102,7 @@ impl Outbox {
             singly: 0,
             suspect: None,
             was_refused: false,
+            state_in_flight: None,
         }
     }
 
@@ -128,23 +136,52 @@ impl Outbox {
     }
 
     /// Fills the window, and responds to the request if nothing is in flight after that.
-    pub(super) fn send(&mut self, connection: &mut Connection, topics: &Topics) {
+    pub(super) fn send(
+        &mut self,
+        connection: &mut Connection,
+        topics: &Topics,
+        node: &dyn LocalNode,
+    ) {
         let Some(progress) = &mut self.current else {
             return;
         };
         if !connection.limits().has_qos_1 {
             progress.fault = Some(NO_QOS_1.to_owned());
         }
-        let window = match self.singly {
-            0 => WINDOW.min(connection.limits().receive_maximum),
-            _ => 1,
-        };
+        let window = if self.singly == 0 { WINDOW } else { 1 };
+        let window = window
+            .min(connection.limits().receive_maximum - usize::from(self.state_in_flight.is_some()));
         progress.is_paced = false;
+        if window == 0 {
+            return;
+        }
         while progress.fault.is_none()
             && progress.in_flight.len() < window
             && progress.outcomes.len() < progress.count
             && let Some(message) = progress.request.messages.get(progress.outcomes.len())
         {
+            let record = message.record();
+            let remaining = match record.body.expiry.is_some() || record.arrival.is_some() {
+                true => message.remaining(&record, node.message_time()),
+                false => Remaining::Unlimited,
+            };
+            // A copy of a retained value is no history.
+            let is_history =
+                keeps_origins(connection) && record.kind() != MessageKind::RetainedValue;
+            match remaining {
+                Remaining::Withheld => {
+                    progress.count = progress.outcomes.len();
+                    break;
+                }
+                Remaining::Expired if !is_history => {
+                    node.count_expired(message.offset(), Expired::Unsent);
+                    progress.outcomes.push(Outcome::Delivered);
+                    // Only a message that is sent uses up the rate.
+                    progress.count += 1;
+                    continue;
+                }
+                Remaining::Expired | Remaining::Seconds(_) | Remaining::Unlimited => {}
+            }
             if let Some(suspect) = &mut self.suspect
                 && suspect.offset == message.offset()
                 && !suspect.test_link(connection, &mut progress.deadline)
@@ -161,8 +198,11 @@ impl Outbox {
                 self.next_send = self.next_send.max(earliest) + Duration::from_secs(1) / rate.get();
             }
             let unsent = connection.unsent_bytes();
-            let outcome = match topics.publish(connection, message) {
+            let outcome = match topics.publish(connection, (message, &record), remaining) {
                 Ok(id) => {
+                    if remaining == Remaining::Expired {
+                        node.count_expired(message.offset(), Expired::SentAsHistory);
+                    }
                     progress.last_bytes = connection.unsent_bytes() - unsent;
                     progress.in_flight.push_back((id, progress.outcomes.len()));
                     Outcome::Unconfirmed
@@ -183,6 +223,7 @@ impl Outbox {
 
     /// Returns whether it was for a message in flight.
     pub(super) fn handle_puback(&mut self, id: PacketId, refusal: Option<BrokerReason>) -> bool {
+        self.state_in_flight.take_if(|state| *state == id);
         let Some(progress) = &mut self.current else {
             return false;
         };
@@ -208,14 +249,25 @@ impl Outbox {
         true
     }
 
-    pub(super) fn handle_disconnect(&mut self, error: &mqtt::Error) {
+    /// The link is down, which explains the last closes too.
+    pub(super) fn handle_failed_login(&mut self) {
+        self.suspect = None;
+    }
+
+    /// `description` is for the status.
+    pub(super) fn handle_disconnect(
+        &mut self,
+        error: &mqtt::Error,
+        version: Version,
+        description: &str,
+    ) {
         let was_refused = std::mem::take(&mut self.was_refused);
         // The link has broken without the message.
         self.suspect.take_if(|suspect| suspect.is_testing_link);
         let Some(mut progress) = self.current.take() else {
             return;
         };
-        if may_be_refusal(error) && !was_refused {
+        if may_be_refusal(error, version) && !was_refused {
             self.singly = self.singly.max(progress.in_flight.len());
             if let [(_, index)] = *progress.in_flight.make_contiguous() {
                 let message = &progress.request.messages[index];
@@ -239,7 +291,7 @@ impl Outbox {
                 }
             }
         }
-        progress.fault.get_or_insert_with(|| error.to_string());
+        progress.fault.get_or_insert_with(|| description.to_owned());
         progress.respond();
     }
 }
@@ -307,9 +359,9 @@ fn is_about_content(code: ReasonCode) -> bool {
     )
 }
 
-fn may_be_refusal(error: &mqtt::Error) -> bool {
+fn may_be_refusal(error: &mqtt::Error, version: Version) -> bool {
     match error {
-        mqtt::Error::Closed => true,
+        mqtt::Error::Closed => version != Version::V5,
         mqtt::Error::Disconnected { reason, .. } => is_about_content(reason.code),
         // Mosquitto reports its `message_size_limit` with a code that a PUBACK may not have.
         mqtt::Error::Protocol {

@@ -1,6 +1,9 @@
 //! `test`: logs in with a session of its own, subscribes to the inbound filters and publishes the sample.
 
-use mainstay_core::{forwarding::Message, protocol::codec::Packet};
+use mainstay_core::{
+    forwarding::Message,
+    protocol::{body::Remaining, codec::Packet},
+};
 use mainstay_outbound::mqtt::{self, Connection, RESPONSE_TIMEOUT, SkippedPublish};
 use tokio::time::timeout;
 
@@ -19,7 +22,8 @@ pub(super) async fn run(
     topics: &Topics,
     sample: &Message,
 ) -> Result<String, String> {
-    let (mut connection, dialect) = remote.connect(Session::Test, RECEIVE_MAXIMUM, None).await?;
+    let login = remote.connect(Session::Test, RECEIVE_MAXIMUM, None).await;
+    let (mut connection, dialect) = login.map_err(|failure| failure.error)?;
     let mut response = format!("connected with {}", dialect.name());
     if !topics.inbound.is_empty() {
         let mut subscriptions = Subscriptions::new(&topics.inbound);
@@ -47,7 +51,11 @@ pub(super) async fn run(
         if !connection.limits().has_qos_1 {
             return Err(NO_QOS_1.to_owned());
         }
-        topics.publish(&mut connection, sample)?;
+        topics.publish(
+            &mut connection,
+            (sample, &sample.record()),
+            Remaining::Unlimited,
+        )?;
         expect(&mut connection, |packet| match packet {
             Packet::Puback(_) => Some(Ok(())),
             Packet::NegativeAck(ack) => Some(Err(describe_refusal(sample, &ack.reason.into()))),

@@ -3,14 +3,20 @@
 use std::num::NonZeroU32;
 
 use mainstay_core::{
-    protocol::codec::{
-        ConnackCode, Connect, Kind, Properties, PropertyId, ReasonCode, Version, encode_properties,
+    protocol::{
+        body::BodyRef,
+        codec::{
+            ConnackCode, Connect, Kind, PacketId, Properties, PropertyId, QoS, ReasonCode, Value,
+            Version, encode_properties,
+        },
+        origin,
     },
-    state::integrations::Integration,
+    state::integrations::{Health, Integration, RemoteOrigins},
+    time::WallTime,
 };
 use mainstay_outbound::{
     AddressPolicy, ConnectError,
-    mqtt::{self, Connection, MAX_PACKET},
+    mqtt::{self, Connection, MAX_PACKET, OutgoingMessage},
 };
 use mainstay_proto::mainstay::v1::MqttTarget;
 
@@ -20,10 +26,14 @@ use crate::sink::InvalidTarget;
 const KEEP_ALIVE_SECONDS: u16 = 30;
 /// As Mainstay's own default. The session of a deleted integration must not fill the remote forever.
 const SESSION_EXPIRY_SECONDS: u32 = 7 * 24 * 3_600;
+/// A smaller difference between the clocks may be the delay of the CONNACK.
+const MAX_CLOCK_DIFFERENCE_SECONDS: i64 = 60;
 
 pub(super) struct Remote {
     server: MqttServer,
     client_id: String,
+    /// Where another Mainstay shows whether the bridge is connected.
+    pub(super) state_topic: String,
     username: Option<String>,
     password: Option<String>,
     /// Outbound messages per second.
@@ -45,6 +55,12 @@ pub(super) enum Dialect {
     /// With the bridge flag of Mosquitto.
     Bridge311,
     Plain311,
+}
+
+pub(super) struct LoginFailure {
+    pub(super) error: String,
+    /// The remote or its certificate has refused the settings, so a prompt retry would fail too.
+    pub(super) is_lasting: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -86,6 +102,7 @@ impl Remote {
         }
         Ok(Self {
             server,
+            state_topic: origin::state_topic(&client_id),
             client_id,
             username,
             password,
@@ -101,7 +118,7 @@ impl Remote {
         session: Session,
         receive_maximum: u16,
         known: Option<Dialect>,
-    ) -> Result<(Connection, Dialect), String> {
+    ) -> Result<(Connection, Dialect), LoginFailure> {
         let (connection, dialect, was_closed) =
             self.negotiate(session, receive_maximum, known).await?;
         if !was_closed || known.is_some() {
@@ -119,7 +136,7 @@ impl Remote {
         session: Session,
         receive_maximum: u16,
         known: Option<Dialect>,
-    ) -> Result<(Connection, Dialect, bool), String> {
+    ) -> Result<(Connection, Dialect, bool), LoginFailure> {
         let (mut dialect, mut was_closed) = (Dialect::Mqtt5, false);
         loop {
             let mut login = self.login(session, receive_maximum, dialect).await;
@@ -130,7 +147,10 @@ impl Remote {
             let error = match login {
                 Ok(connection) => return Ok((connection, dialect, was_closed)),
                 Err(LoginError::Connect(error)) => {
-                    return Err(format!("cannot connect to {}: {error}", self.server));
+                    return Err(LoginFailure {
+                        error: format!("{} {}: {error}", Health::CANNOT_CONNECT, self.server),
+                        is_lasting: error.lasts(),
+                    });
                 }
                 Err(LoginError::Mqtt(error)) => error,
             };
@@ -145,20 +165,79 @@ impl Remote {
             dialect = match dialect {
                 Dialect::Mqtt5 if may_be_unsupported => Dialect::Bridge311,
                 Dialect::Bridge311 if may_be_unsupported => Dialect::Plain311,
-                _ => return Err(self.describe(&error)),
+                _ => return Err(self.failure(&error, known)),
             };
         }
     }
 
-    fn describe(&self, error: &mqtt::Error) -> String {
-        match (error, self.server.has_tls()) {
+    /// Reads the response to the offer of origins. If it accepts them, this queues the state `1`, and returns its packet ID too.
+    pub(super) fn announce(
+        &self,
+        connection: &mut Connection,
+        now: WallTime,
+    ) -> (RemoteOrigins, Option<PacketId>) {
+        let clock = match connection.origins() {
+            None => return (RemoteOrigins::Unsupported, None),
+            Some(origin::Response::Denied) => {
+                let state_topic = self.state_topic.as_str().into();
+                return (RemoteOrigins::Denied { state_topic }, None);
+            }
+            Some(origin::Response::Accepted(clock)) => clock,
+        };
+        let ahead = now.0.saturating_sub(clock.0) / 1_000_000_000;
+        let ahead = Some(ahead).filter(|ahead| ahead.abs() > MAX_CLOCK_DIFFERENCE_SECONDS);
+        let text = ahead.map(|seconds| seconds.to_string());
+        let property = text.as_deref().map(|text| {
+            (
+                PropertyId::UserProperty,
+                Value::Pair(origin::CLOCK_DIFFERENCE, text),
+            )
+        });
+        let properties = encode_properties(property).expect("a number is short enough");
+        let state = OutgoingMessage {
+            topic: &[self.state_topic.as_str()],
+            qos: QoS::AtLeastOnce,
+            retain: true,
+            body: BodyRef {
+                payload: b"1",
+                properties: &properties,
+                expiry: None,
+            },
+        };
+        let clock_difference = ahead.unwrap_or(0);
+        (
+            RemoteOrigins::Accepted { clock_difference },
+            connection.publish(&state).ok(),
+        )
+    }
+
+    pub(super) fn describe_loss(&self, error: &mqtt::Error) -> String {
+        format!("{} {}: {error}", Health::CONNECTION_LOST, self.server)
+    }
+
+    fn failure(&self, error: &mqtt::Error, known: Option<Dialect>) -> LoginFailure {
+        let is_lasting = match error {
+            mqtt::Error::Refused(code) => *code != ConnackCode::ServerUnavailable,
+            mqtt::Error::Refused5(reason) | mqtt::Error::Disconnected { reason, .. } => {
+                !reason.is_temporary()
+            }
+            mqtt::Error::Closed | mqtt::Error::Timeout | mqtt::Error::Socket(_) => false,
+            _ => true,
+        };
+        let cause = match (error, self.server.has_tls()) {
+            // The scheme and the certificate have worked before.
+            (mqtt::Error::Closed, _) if known.is_some() => {
+                "the connection was closed before the login was confirmed".to_owned()
+            }
             (mqtt::Error::SpeaksTls, _) => format!("{error}; use mqtts://"),
             (mqtt::Error::Closed, false) => format!("{error} at login; it may expect mqtts://"),
             (mqtt::Error::Closed, true) => {
                 format!("{error} at login; it may expect a client certificate that it trusts")
             }
             _ => error.to_string(),
-        }
+        };
+        let error = format!("{} {}: {cause}", Health::CANNOT_CONNECT, self.server);
+        LoginFailure { error, is_lasting }
     }
 
     async fn login(
@@ -174,11 +253,17 @@ impl Remote {
         } else {
             0
         };
-        let properties = encode_properties([
+        let offer = (
+            PropertyId::UserProperty,
+            Value::Pair(origin::PROPERTY, origin::VERSION),
+        );
+        let offer = (session != Session::Test).then_some(offer);
+        let limits = [
             PropertyId::SessionExpiry.number(expiry),
             PropertyId::ReceiveMaximum.number(receive_maximum),
             PropertyId::MaximumPacketSize.number(MAX_PACKET as u32),
-        ]);
+        ];
+        let properties = encode_properties(limits.into_iter().chain(offer));
         let properties = properties.map_err(mqtt::Error::Encode)?;
         let suffix = if session == Session::Test {
             "-test"
@@ -206,6 +291,11 @@ impl Remote {
 }
 
 impl Dialect {
+    pub(super) fn named(name: &str) -> Option<Self> {
+        let all = [Self::Mqtt5, Self::Bridge311, Self::Plain311];
+        all.into_iter().find(|dialect| dialect.name() == name)
+    }
+
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Mqtt5 => "MQTT 5",

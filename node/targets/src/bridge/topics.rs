@@ -1,4 +1,4 @@
-//! What topics and events are called at the remote, and which topics are fetched from it.
+//! How messages and events are written for the remote, and which topics are fetched from it.
 
 use std::sync::Arc;
 
@@ -6,12 +6,14 @@ use mainstay_core::{
     forwarding::Message,
     ids::SpaceId,
     protocol::{
-        codec::{PacketId, QoS},
+        body::{BodyRef, Remaining},
+        codec::{Kind, PacketId, Properties, PropertyId, QoS, Value, encode_properties},
+        origin::{self, MessageKind, SiteOrigin},
         topic::{TopicFilter, TopicName},
     },
-    state::integrations::Integration,
+    state::integrations::{Integration, IntegrationRecord},
 };
-use mainstay_outbound::mqtt::{Connection, OutgoingMessage};
+use mainstay_outbound::mqtt::{self, Connection, OutgoingMessage};
 use mainstay_proto::mainstay::v1::MqttTarget;
 
 use crate::{json, sink::InvalidTarget, transform::NO_TOPIC};
@@ -78,13 +80,26 @@ impl Topics {
     }
 
     /// Queues a message at QoS 1, the lowest that the remote confirms. An error is about this message alone.
+    ///
+    /// An expired message is only for a remote that [keeps origins](keeps_origins).
     pub(super) fn publish(
         &self,
         connection: &mut Connection,
-        message: &Message,
+        (message, record): (&Message, &IntegrationRecord<'_>),
+        remaining: Remaining,
     ) -> Result<PacketId, String> {
-        let record = message.record();
-        let (mut topic, mut body) = (self.remote_topic(record.topic), record.body);
+        let (kind, expiry) = match remaining {
+            Remaining::Unlimited => (record.kind(), None),
+            Remaining::Seconds(seconds) => (record.kind(), Some(seconds)),
+            Remaining::Withheld | Remaining::Expired => (MessageKind::Expired, None),
+        };
+        let (mut topic, mut body) = (
+            self.remote_topic(record.topic),
+            BodyRef {
+                expiry,
+                ..record.body
+            },
+        );
         let mut event = Vec::new();
         if record.event.is_some() {
             let (id, _) = message.decode(&self.integration);
@@ -93,7 +108,7 @@ impl Topics {
             event.extend_from_slice(b"\",\"time\":");
             json::write_time(&mut event, record.at);
             event.push(b',');
-            json::write_event(&mut event, &record);
+            json::write_event(&mut event, record);
             event.push(b'}');
             (topic, body) = ([&self.remote_prefix, EVENT_TOPIC], event.as_slice().into());
         }
@@ -103,15 +118,56 @@ impl Topics {
         if topic == ["", ""] {
             return Err("the topic is empty without the local prefix".to_owned());
         }
-        let message = OutgoingMessage {
+        let outgoing = OutgoingMessage {
             topic: &topic,
             qos: QoS::AtLeastOnce,
             retain: record.is_retained && connection.limits().has_retain,
             body,
         };
-        connection
-            .publish(&message)
-            .map_err(|error| error.to_string())
+        let sent = match keeps_origins(connection) {
+            true => publish_with_origin(connection, &outgoing, &message.origin(record, kind)),
+            false => connection.publish(&outgoing),
+        };
+        sent.map_err(|error| error.to_string())
+    }
+}
+
+pub(super) fn keeps_origins(connection: &Connection) -> bool {
+    matches!(connection.origins(), Some(origin::Response::Accepted(_)))
+}
+
+fn publish_with_origin(
+    connection: &mut Connection,
+    message: &OutgoingMessage<'_>,
+    origin: &SiteOrigin,
+) -> Result<PacketId, mqtt::Error> {
+    // The origin must be last, and the codec would write the expiry behind it.
+    let (text, body) = (origin.to_string(), message.body);
+    let expiry = body
+        .expiry
+        .map(|seconds| PropertyId::MessageExpiry.number(seconds));
+    let last = (
+        PropertyId::UserProperty,
+        Value::Pair(origin::PROPERTY, &text),
+    );
+    let added = encode_properties(expiry.into_iter().chain([last])).map_err(mqtt::Error::Encode)?;
+    let properties = [body.properties, added.as_slice()].concat();
+    let sent = connection.publish(&OutgoingMessage {
+        body: BodyRef {
+            properties: &properties,
+            expiry: None,
+            ..body
+        },
+        ..*message
+    });
+    // Without the origin, the remote would deliver an expired message, or take the publisher's property of that name for the origin.
+    let may_lack_origin = || {
+        let own = Properties::parse(body.properties, Kind::Publish);
+        origin.kind != MessageKind::Expired && own.is_ok_and(|own| origin::find(own).is_none())
+    };
+    match sent {
+        Err(mqtt::Error::PacketTooLarge { .. }) if may_lack_origin() => connection.publish(message),
+        sent => sent,
     }
 }
 

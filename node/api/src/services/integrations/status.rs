@@ -4,13 +4,16 @@ use std::{sync::Arc, time::Duration};
 
 use mainstay_core::{
     state::{
-        integrations::{Integration, IntegrationRecord},
+        integrations::{Integration, IntegrationRecord, RemoteOrigins},
         replica::Replica,
         spools::{AtLimit, Generation, Partition, SpoolId},
     },
     time::WallTime,
 };
-use mainstay_proto::mainstay::v1::{IntegrationStatus, integration_status::State};
+use mainstay_proto::mainstay::v1::{
+    IntegrationStatus,
+    integration_status::{Origins, State},
+};
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -55,7 +58,9 @@ pub(super) async fn read(
     let backlog = state.backlog(spool);
     let partitions = state.data_groups().layout(spool).current.partitions();
     let blocking = match phase {
-        State::Retrying => blocking_offset(cluster, state, spool).await,
+        State::Retrying if !integration.is_link_down(&status.health) => {
+            blocking_offset(cluster, state, spool).await
+        }
         _ => None,
     };
     let age = match state.data_groups().layout(spool).consumed() {
@@ -64,6 +69,15 @@ pub(super) async fn read(
             .map(|at| cluster.now().since(at)),
         // As reported: the age of the oldest file or block that has a pending record.
         _ => backlog.oldest.map(|at| cluster.cluster_time().since(at)),
+    };
+    let (origins, state_topic, clock_difference_seconds) = match state.integrations().origins(spool)
+    {
+        None => (Origins::Unspecified, "", 0),
+        Some(RemoteOrigins::Unsupported) => (Origins::Unsupported, "", 0),
+        Some(RemoteOrigins::Denied { state_topic }) => (Origins::Denied, &**state_topic, 0),
+        Some(RemoteOrigins::Accepted { clock_difference }) => {
+            (Origins::Accepted, "", *clock_difference)
+        }
     };
     Ok(IntegrationStatus {
         integration_id: integration.id.to_string(),
@@ -87,6 +101,10 @@ pub(super) async fn read(
         delivered: signed(status.delivered),
         filtered: signed(state.integrations().filtered(spool)),
         skipped_rows: signed(state.integrations().skipped_rows(spool)),
+        expired: signed(state.integrations().expired(spool)),
+        origins: origins.into(),
+        state_topic: state_topic.to_owned(),
+        clock_difference_seconds,
         dropped: signed(status.dropped),
         blocking_message: signed(blocking.map_or(0, |offset| offset + 1)),
         dead_letters_full: state.are_dead_letters_full(spool),

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use mainstay_proto::mainstay::v1::{
     Integration, IntegrationStatus, StreamReplay, TestIntegrationResponse,
-    integration_status::State, stream_replay, target,
+    integration_status::{Origins, State},
+    stream_replay, target,
 };
 use prost_reflect::DynamicMessage;
 use tonic::Code;
@@ -166,11 +167,17 @@ fn describe_status(status: &IntegrationStatus, integration: &Integration, name: 
         0 => String::new(),
         count => format!("{count}, as repeats or by a trigger or rule"),
     };
+    let expired = match status.expired {
+        0 => String::new(),
+        count => count.to_string(),
+    };
     let mut replay = status.replay.iter().flat_map(describe_replay);
     let lines = [
         ("state:", state),
         ("warning:", status.stall.clone()),
         ("protocol:", status.protocol.clone()),
+        ("remote:", describe_origins(status)),
+        ("clock:", describe_clock(status.clock_difference_seconds)),
         ("last error:", error),
         ("blocked by:", describe_blocker(status, name)),
         ("backlog:", backlog),
@@ -178,12 +185,39 @@ fn describe_status(status: &IntegrationStatus, integration: &Integration, name: 
         ("replayed:", replay.next().unwrap_or_default()),
         ("dead letters:", status.dead_letters.to_string()),
         ("delivered:", status.delivered.to_string()),
+        ("expired:", expired),
         ("skipped rows:", skipped_rows),
         ("filtered:", filtered),
         ("dropped:", status.dropped.to_string()),
     ];
     let lines = lines.into_iter().filter(|(_, text)| !text.is_empty());
     labelled(&lines.collect::<Vec<_>>())
+}
+
+fn describe_origins(status: &IntegrationStatus) -> String {
+    match status.origins() {
+        Origins::Unspecified => String::new(),
+        Origins::Accepted => "keeps times and event IDs".to_owned(),
+        Origins::Denied => format!(
+            "dates messages by their arrival; to keep times and event IDs, allow the bridge's user there to publish {}",
+            status.state_topic
+        ),
+        Origins::Unsupported => {
+            "dates messages by their arrival, and assigns new event IDs".to_owned()
+        }
+    }
+}
+
+fn describe_clock(ahead: i64) -> String {
+    let side = match ahead {
+        0 => return String::new(),
+        1.. => "ahead of",
+        _ => "behind",
+    };
+    format!(
+        "{} s {side} the remote's at the last login",
+        ahead.unsigned_abs()
+    )
 }
 
 /// With the remedy; empty if nothing blocks.

@@ -77,6 +77,8 @@ pub enum IntegrationEdit {
         partition: PartitionId,
         /// These leave the backlog here, so that the report that follows does not count them as delivered.
         unsent: Vec<Range<u64>>,
+        /// A replay, and the filtered and unsent messages of that report. Otherwise it would show them as dropped in between.
+        replayed: Option<(LogPosition, u64)>,
     },
     /// The forwarding node tells what the last login of a bridge has agreed on. From feature level 11.
     SetOrigins {

@@ -719,6 +719,36 @@ fn filtered_messages_are_not_delivered_and_their_count_is_in_snapshots() {
 }
 
 #[test]
+fn expired_messages_and_the_response_to_origins_are_in_snapshots() {
+    let mut scenario = Scenario::new();
+    let (spool, id) = (scenario.plain("uplink"), id("uplink"));
+    let origins = crate::state::integrations::RemoteOrigins::Accepted {
+        clock_difference: -90,
+    };
+    scenario.edit(IntegrationEdit::SetOrigins {
+        id,
+        origins: origins.clone(),
+    });
+    scenario.edit(IntegrationEdit::CountExpired {
+        id,
+        messages: 2,
+        partition: spool.partition(),
+        unsent: Vec::new(),
+        replayed: None,
+    });
+    let read = Replica::read_snapshot(&scenario.log.replica.write_snapshot()).unwrap();
+    assert_eq!(read.integrations().expired(spool), 2);
+    assert_eq!(read.integrations().origins(spool), Some(&origins));
+
+    scenario.edit(IntegrationEdit::Delete { id });
+    let integrations = scenario.log.replica.integrations();
+    assert_eq!(
+        (integrations.expired(spool), integrations.origins(spool)),
+        (0, None)
+    );
+}
+
+#[test]
 fn the_count_of_skipped_rows_is_in_snapshots() {
     let mut scenario = Scenario::new();
     let (spool, id) = (scenario.plain("table"), id("table"));

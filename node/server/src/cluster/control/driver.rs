@@ -23,7 +23,7 @@ use mainstay_core::{
         replica::{Command, Outcome, Replica},
         spools::PartitionId,
     },
-    time::Moment,
+    time::{ClockEstimate, Moment},
 };
 use tokio::{
     runtime,
@@ -176,7 +176,7 @@ impl Driver {
             is_level_rising: AtomicBool::new(false),
             level_awaited_since: OnceLock::new(),
             cluster_time: AtomicU64::new(0),
-            clock_estimate: ArcSwap::default(),
+            clock: ArcSwap::default(),
             state: parts.raft.shared_state(),
             stalls: ArcSwap::default(),
             reports: [const { AtomicU64::new(0) }; NodeSlot::MAX as usize],
@@ -606,6 +606,7 @@ impl Driver {
             let _gone = install.answer.send(());
         }
         self.check_separation();
+        self.publish_clock();
         let serving = self.control.is_serving(clock::now());
         let is_paused = self.control.is_paused();
         match (std::mem::replace(&mut self.is_paused, is_paused), is_paused) {
@@ -619,6 +620,20 @@ impl Driver {
         self.parts.raft.set_serving(serving);
         if serving {
             self.shared.served_once.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Without an estimate, the clock stands still at its last step.
+    fn publish_clock(&self) {
+        let estimate = self
+            .control
+            .clock_estimate()
+            .unwrap_or_else(|| ClockEstimate {
+                time: self.control.state().time().unwrap_or_default(),
+                ..ClockEstimate::default()
+            });
+        if **self.shared.clock.load() != estimate {
+            self.shared.clock.store(Arc::new(estimate));
         }
     }
 

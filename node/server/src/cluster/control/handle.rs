@@ -86,7 +86,8 @@ pub(super) struct SharedControl {
     /// When the API first waited for the feature level.
     pub(super) level_awaited_since: OnceLock<Instant>,
     pub(super) cluster_time: AtomicU64,
-    pub(super) clock_estimate: ArcSwap<ClockEstimate>,
+    /// Stored before `serving`, so that a node that serves again knows of the interruption.
+    pub(super) clock: ArcSwap<ClockEstimate>,
     pub(super) state: SharedState,
     pub(super) stalls: ArcSwap<Stalls>,
     /// By slot: the last index that the node there reported.
@@ -160,10 +161,12 @@ impl Handle {
         ClusterTime(self.shared.cluster_time.load(Ordering::Relaxed))
     }
 
-    /// The present by both clocks, as the shards of this node judge messages.
+    /// The present for the expiry of messages.
     pub fn message_time(&self) -> MessageTime {
-        let estimate = **self.shared.clock_estimate.load();
-        estimate.message_time(clock::now(), clock::wall())
+        self.shared
+            .clock
+            .load()
+            .message_time(clock::now(), clock::wall())
     }
 
     /// The newest state that control has seen, or is about to.

@@ -15,6 +15,7 @@ use crate::{
         integrations::{EncodedTarget, Health, Integration, IntegrationEdit, IntegrationSettings},
         replica::{Effect, FeatureLevel, Replica, apply::CommandContext},
         spools::{AtLimit, Block, BlockPart, PartitionId, SpoolId},
+        streams::ReplayCounts,
     },
     time::WallTime,
 };
@@ -206,6 +207,7 @@ impl Replica {
                 messages,
                 partition,
                 unsent,
+                replayed,
             } => {
                 let spool = self.integration(id)?.spool;
                 if partition.spool != spool {
@@ -213,6 +215,13 @@ impl Replica {
                 }
                 self.integrations.count_expired(spool, *messages);
                 self.complete_forwarded(step, *partition, unsent, 0, *messages);
+                if let Some((replay, filtered)) = *replayed {
+                    let counts = ReplayCounts {
+                        filtered,
+                        ..ReplayCounts::default()
+                    };
+                    self.count_replayed(spool, (replay, counts));
+                }
             }
             IntegrationEdit::SetOrigins { id, origins } => {
                 let spool = self.integration(id)?.spool;

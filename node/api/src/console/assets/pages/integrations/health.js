@@ -16,6 +16,7 @@ export function healthFigures({ transform }, status) {
   const size = `${bytes(status.backlogBytes)} of ${bytes(status.backlogLimitBytes)}`;
   return figures([
     { label: "Delivered", value: count(status.delivered), detail: "since it was created" },
+    ...(status.expired ? [{ label: "Expired", value: count(status.expired), detail: "reached no subscriber" }] : []),
     ...(status.skippedRows ? [{ label: "Skipped rows", value: count(status.skippedRows), detail: "as repeats, or by a trigger" }] : []),
     ...(transform || status.filtered ? [{ label: "Filtered", value: count(status.filtered), detail: "without a result" }] : []),
     { label: "Backlog", value: count(status.backlogMessages), detail: size },
@@ -33,7 +34,9 @@ export function healthFigures({ transform }, status) {
 export function findings(integration, space, status) {
   const isRetrying = status.state === "RETRYING";
   const hasSource = Boolean(integration.mqttTopics ?? integration.connectionEvents);
-  const isUnused = !(status.delivered ?? status.filtered ?? status.backlogMessages ?? status.deadLetters ?? status.dropped);
+  const done = status.delivered ?? status.filtered ?? status.expired;
+  const isUnused = !(done ?? status.backlogMessages ?? status.deadLetters ?? status.dropped);
+  const ahead = Number(status.clockDifferenceSeconds ?? 0);
   const lastError = [code(status.lastError), " (first seen ", ago(status.lastErrorAt), ")"];
   const liveView = link(withQuery("#/topics", { space: space.id, tab: "live" }), "live messages");
   const problems = [
@@ -49,6 +52,18 @@ export function findings(integration, space, status) {
     status.holdsPublishers && finding("error", "The backlog is full.", "Publishers of matching messages are held until it shrinks."),
     status.state === "PAUSED" && finding("warning", "It is paused.", "Messages wait in the backlog until you resume it."),
     space.status === "DISABLED" && finding("warning", "Its registry is disabled.", "No client can connect and publish."),
+    status.origins === "DENIED" &&
+      finding("warning", "The other broker dates messages by their arrival.", [
+        "To keep times and event IDs, allow the bridge’s user there to publish ",
+        code(status.stateTopic),
+        ".",
+      ]),
+    ahead !== 0 &&
+      finding(
+        "warning",
+        `This cluster’s clock was ${Math.abs(ahead)} s ${ahead > 0 ? "ahead of" : "behind"} the other broker’s at the last login.`,
+        "Messages keep this cluster’s time, so synchronize the clocks.",
+      ),
     !integration.mqttTopics &&
       !targetOf(integration).settings.inboundTopics &&
       finding(hasSource ? "info" : "warning", "It has no topic filter.", "To forward messages, edit it and add one, such as #."),
@@ -74,8 +89,10 @@ export function findings(integration, space, status) {
       ]),
   ].filter(Boolean);
   const protocol = status.protocol ? `, using ${status.protocol}` : "";
+  const origins = status.origins === "ACCEPTED" ? "keeps times and event IDs" : "dates messages by their arrival";
+  const remote = status.origins ? ` The other broker ${origins}.` : "";
   const forwarders = status.nodes ? `Nodes ${status.nodes.join(", ")} forward` : `Node ${status.node} forwards`;
-  const healthy = finding("ok", "No problem found.", status.node && `${forwarders} its messages${protocol}.`);
+  const healthy = finding("ok", "No problem found.", status.node && `${forwarders} its messages${protocol}.${remote}`);
   const earlier = !isRetrying && status.lastError && finding("info", "The last error was:", lastError);
   return [...(problems.length > 0 ? problems : [healthy]), earlier];
 }
