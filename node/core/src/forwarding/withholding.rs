@@ -10,7 +10,7 @@ use crate::{
         Message,
         readers::{Cursor, Readers},
     },
-    time::{ClusterTime, MessageTime, Moment, WallTime},
+    time::{ClusterTime, MessageTime, Moment},
 };
 
 /// How soon a withheld message follows a corrected clock.
@@ -26,9 +26,9 @@ pub(super) struct Withholding {
     first_seen: Option<(u64, ClusterTime)>,
     /// The search has read the messages below this offset.
     searched: u64,
-    /// The wall clock at its last step. What it has passed stays withheld unless the clock goes back behind that.
-    searched_at: WallTime,
-    /// The last message that it has found not to be withheld.
+    /// The time of the search's last step. The messages that it has passed stay withheld unless that time goes back.
+    searched_at: MessageTime,
+    /// The last message that the search has found not to be withheld.
     overtaker: Option<Message>,
 }
 
@@ -81,12 +81,13 @@ impl Withholding {
     /// `None` if a message behind `offset` is not withheld, else the pause before the next attempt.
     fn search(&mut self, now: Moment, readers: &mut Readers, offset: u64) -> Option<Duration> {
         let overtaker = self.overtaker.as_ref();
-        if self.time.wall < self.searched_at
+        if self.time.wall < self.searched_at.wall
+            || self.time.interrupted_until < self.searched_at.interrupted_until
             || overtaker.is_some_and(|one| self.would_withhold(one))
         {
             self.end_search(readers);
         }
-        self.searched_at = self.time.wall;
+        self.searched_at = self.time;
         readers.seek(Cursor::Search, self.searched);
         for _ in 0..SEARCH_RECORDS {
             if self.overtaker.as_ref().map(Message::offset) > Some(offset) {
