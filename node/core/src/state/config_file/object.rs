@@ -258,6 +258,8 @@ impl ObjectKey {
             | IntegrationEdit::PurgeDeadLetters { .. }
             | IntegrationEdit::ReplayDeadLetters { .. }
             | IntegrationEdit::SkipMessages { .. }
+            | IntegrationEdit::SendRetained { .. }
+            | IntegrationEdit::CopyRetained { .. }
             | IntegrationEdit::SetProtocol { .. }
             | IntegrationEdit::SetOrigins { .. }
             | IntegrationEdit::CountExpired { .. }

@@ -493,6 +493,20 @@ fn long_work() -> Cases<Command> {
             "subscribe among many retained topics that do not match",
             |c| c.search_retained(),
         ),
+        ("create a bridge among many retained topics", |c| {
+            c.search_retained();
+            create_integration(bridge_settings("uplink", "#"))
+        }),
+        ("send many retained messages again", |c| {
+            c.copy_retained("#");
+            integration_edit(IntegrationEdit::SendRetained { id: id("uplink") })
+        }),
+        ("copy many retained messages to a bridge", |c| {
+            c.copy_retained("$devices/many/#")
+        }),
+        ("copy retained messages that a bridge does not take", |c| {
+            c.copy_retained("$devices/many/+/config")
+        }),
         ("continue a search of retained topics", |c| {
             let subscribe = c.search_retained();
             c.run(subscribe);
@@ -1141,6 +1155,18 @@ impl Cluster {
             self.run(access(enroll(large, &format!("m{number}x"))));
         }
         large
+    }
+
+    /// Creates a bridge among many retained topics, and returns its first step.
+    fn copy_retained(&mut self, filter: &str) -> Command {
+        self.search_retained();
+        self.run(create_integration(bridge_settings("uplink", filter)));
+        let bridge = self.state.integrations().get(&id("uplink")).unwrap();
+        integration_edit(IntegrationEdit::CopyRetained {
+            id: bridge.id,
+            expected: bridge.version,
+            inbound: Vec::new(),
+        })
     }
 
     /// Retains more topics than two steps of a search visit. Returns a SUBSCRIBE that can skip none of them.

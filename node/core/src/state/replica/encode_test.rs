@@ -192,6 +192,12 @@ fn integration_commands() -> Vec<Command> {
             id,
             is_paused: true,
         },
+        IntegrationEdit::SendRetained { id },
+        IntegrationEdit::CopyRetained {
+            id,
+            expected: LogPosition(3),
+            inbound: settings.filters.clone(),
+        },
         IntegrationEdit::Delete { id },
         IntegrationEdit::PurgeDeadLetters {
             id,

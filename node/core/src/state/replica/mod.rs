@@ -83,6 +83,8 @@ mod random_plan;
 #[cfg(test)]
 mod recorded_test;
 #[cfg(test)]
+mod retained_sends_test;
+#[cfg(test)]
 mod session_grants_test;
 #[cfg(test)]
 mod session_limits_test;

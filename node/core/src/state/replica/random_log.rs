@@ -355,7 +355,10 @@ impl PlanResult {
                     } else {
                         AtLimit::DropOldest
                     },
-                    ..integration_settings(&name, "will/#")
+                    ..match number {
+                        0 => integration_settings(&name, "will/#"),
+                        _ => bridge_settings(&name, "will/#"),
+                    }
                 };
                 let Some(expected) = present.map(|present| present.version) else {
                     return create_integration(settings);
@@ -364,6 +367,23 @@ impl PlanResult {
                     id,
                     expected,
                     settings,
+                }
+            }
+            // A bridge takes the next step of sending retained messages, or starts again.
+            IntegrationUpdate::Pause(false) | IntegrationUpdate::Purge(_)
+                if number > 0
+                    && self.wills.is_multiple_of(2)
+                    && self.log.replica.level() >= FeatureLevel::RELEASE_0_7 =>
+            {
+                match present {
+                    Some(bridge) if self.log.replica.is_sending_retained(bridge.spool) => {
+                        IntegrationEdit::CopyRetained {
+                            id,
+                            expected: bridge.version,
+                            inbound: Vec::new(),
+                        }
+                    }
+                    _ => IntegrationEdit::SendRetained { id },
                 }
             }
             IntegrationUpdate::Pause(is_paused) => IntegrationEdit::SetPaused { id, is_paused },

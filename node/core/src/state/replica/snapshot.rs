@@ -134,6 +134,8 @@ enum Record {
     FileLock(config_file::FileLock),
     /// Likewise.
     BackupFollower(super::BackupFollower),
+    /// Absent before [`FeatureLevel::RELEASE_0_7`].
+    RetainedSend(spools::SpoolId, super::apply::RetainedSend),
 }
 
 impl Replica {
@@ -360,6 +362,8 @@ impl Replica {
         let session_limits = session_limits.then(|| Record::SessionLimits(agreed.clone()));
         let has_versions = *self.file_versions != FileVersions::default();
         let versions = has_versions.then(|| Record::FileVersions(Arc::clone(&self.file_versions)));
+        let sends = self.retained_sends.iter();
+        let sends = sends.map(|(spool, send)| Ok(Record::RetainedSend(*spool, send.clone())));
         std::iter::once(Record::Applied(self.applied))
             .chain(level)
             .chain(clock)
@@ -397,6 +401,7 @@ impl Replica {
             .chain(self.store.records().map(Record::Store).map(Ok))
             .chain(self.records_of_0_5().map(Ok))
             .chain(self.records_of_0_6().map(Ok))
+            .chain(sends)
             .chain(std::iter::once(Ok(Record::End)))
     }
 

@@ -24,6 +24,7 @@ use crate::{
         persistent_sessions::{PersistentSessions, PersistentSubscription, SessionLimits},
         replica::{
             ApplyBug, FeatureLevel, SessionOwner, SpaceLimits,
+            apply::RetainedSend,
             clock::{Clock, LegacyEnd},
             delayed_wills::DelayedWills,
             former_owners::FormerOwners,
@@ -33,7 +34,7 @@ use crate::{
             session_owners::SessionOwners,
         },
         retained::{RetainedStore, SpaceRetained},
-        spools::Spools,
+        spools::{SpoolId, Spools},
         streams::Streams,
     },
     time::{ClusterTime, WallTime},
@@ -76,6 +77,8 @@ pub struct Replica {
     pub(super) groups: Groups,
     pub(super) spools: Spools,
     pub(super) integrations: Integrations,
+    /// The bridges that have retained messages left to copy, by their backlogs.
+    pub(super) retained_sends: OrdMap<SpoolId, RetainedSend>,
     pub(super) streams: Streams,
     pub(super) data_groups: DataGroups,
     /// Only in the state of a data group, which has nothing else but `spools`.

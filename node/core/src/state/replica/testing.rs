@@ -367,6 +367,13 @@ pub(super) fn integration_settings(name: &str, filter: &str) -> IntegrationSetti
 }
 
 /// In the registry, with the ID of its name.
+pub(super) fn bridge_settings(name: &str, filter: &str) -> IntegrationSettings {
+    IntegrationSettings {
+        target: EncodedTarget(Bytes::from_static(&[4 << 3 | 2, 0])),
+        ..integration_settings(name, filter)
+    }
+}
+
 pub(super) fn create_integration(settings: IntegrationSettings) -> Command {
     integration_edit(IntegrationEdit::Create {
         id: id(&settings.name),

@@ -358,9 +358,6 @@ impl Driver {
                 self.shared
                     .cluster_time
                     .store(time.unwrap_or_default().0, Ordering::Relaxed);
-                if let Some(estimate) = self.control.clock_estimate() {
-                    self.shared.clock_estimate.store(Arc::new(estimate));
-                }
                 self.control.handle_wall_clock(clock::now(), clock::wall());
                 self.parts.raft.hear(self.control.linked_nodes());
                 self.parts.raft.set_level(self.control.state().level());

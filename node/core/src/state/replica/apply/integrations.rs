@@ -227,6 +227,20 @@ impl Replica {
                 let spool = self.integration(id)?.spool;
                 self.integrations.set_origins(spool, origins.clone());
             }
+            IntegrationEdit::SendRetained { id } => {
+                self.send_retained(step, &self.integration(id)?)?;
+            }
+            IntegrationEdit::CopyRetained {
+                id,
+                expected,
+                inbound,
+            } => {
+                let bridge = self.integration(id)?;
+                if bridge.version != *expected {
+                    return Err(Conflict::Stale);
+                }
+                self.copy_retained(step, &bridge, inbound, at)?;
+            }
             IntegrationEdit::SetConnection(connection) => {
                 self.integrations
                     .set_connection(Arc::new(connection.clone()));
@@ -407,6 +421,7 @@ impl Replica {
         } else {
             step.position
         };
+        self.plan_retained_send(&integration);
         self.integrations.set(Arc::new(Integration {
             version,
             ..integration
@@ -419,6 +434,7 @@ impl Replica {
         self.spools.remove(spool.dead_letters().partition());
         self.integrations.remove(spool);
         self.streams.set_replay(spool, None);
+        self.retained_sends.remove(&spool);
         step.effects.push(Effect::IntegrationChanged(spool));
     }
 

@@ -38,6 +38,7 @@ mod publish_to_spools;
 mod queues;
 mod retained_copies;
 mod retained_scan;
+mod retained_sends;
 mod sessions;
 mod spools;
 mod stored_positions;
@@ -46,7 +47,7 @@ mod suspension;
 mod users;
 mod wills;
 
-pub(super) use self::spools::COPY_OVERHEAD;
+pub(super) use self::{retained_sends::RetainedSend, spools::COPY_OVERHEAD};
 use crate::{
     ids::{Incarnation, Index, LogPosition, NodeSlot},
     limits::{BATCH_COMMANDS, WILL_COPY_BYTES},

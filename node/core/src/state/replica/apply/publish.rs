@@ -122,6 +122,9 @@ impl Replica {
         }
         if let Some(retained) = retained {
             self.retained.set(*space, topic, retained);
+            if message.spooled_at.is_none() {
+                self.note_unspooled_value(step, (message, body), client.as_ref());
+            }
         }
         if !body.is_history() {
             if is_retained {

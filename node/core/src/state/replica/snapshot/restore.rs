@@ -264,6 +264,12 @@ impl Replica {
                     && self.backup_follower.replace(follower).is_none(),
                 "the backup follower needs its feature level, and has one record",
             )?,
+            Record::RetainedSend(spool, send) => check(
+                self.level >= FeatureLevel::RELEASE_0_7
+                    && self.integrations.of_spool(spool).is_some()
+                    && self.retained_sends.insert(spool, send).is_none(),
+                "a send of retained messages needs its feature level, and is the only one of an integration",
+            )?,
             Record::End => {
                 if self.level >= FeatureLevel::RELEASE_0_4 {
                     self.persistent_sessions.share_by_login();
