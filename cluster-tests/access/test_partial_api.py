@@ -18,7 +18,7 @@ WITHOUT_SETTINGS = {
     "ClusterService": "Finalize Verify SkipDamaged RecoverDataGroup Evacuate Rebalance RemoveMember Drain Undrain Leave",
     "DeviceDataService": "Publish",
     "IamTokenService": "Revoke",
-    "IntegrationService": "Test TryTransform SkipMessages ReplayDeadLetters PurgeDeadLetters",
+    "IntegrationService": "Test TryTransform SendRetained SkipMessages ReplayDeadLetters PurgeDeadLetters",
     "OidcService": "Exchange",
     "OperationService": "Cancel",
     "RegistryDataService": "Publish",

@@ -14,8 +14,8 @@ from support.cluster import binary
 OTHER_VERBS = """
     add blocking can-restart cancel-replay certs check completions console create decommission delete delete-session dev
     disconnect drain evacuate explain export fetch finalize follow get invite leave list list-device-topic-aliases logs
-    measure-log pub publish purge queue read rebalance recover recover-group refusals remove replay restore serve skip
-    skip-damaged status sub subscribe subscribers tail test top try undrain unfollow usage verify
+    measure-log pub publish purge queue read rebalance recover recover-group refusals remove replay restore send-retained serve
+    skip skip-damaged status sub subscribe subscribers tail test top try undrain unfollow usage verify
 """.split()  # noqa: SIM905
 NOT_COVERED = {
     "apply": "a file describes complete objects; test_apply*.py covers what it may remove",

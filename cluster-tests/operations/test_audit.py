@@ -151,6 +151,8 @@ def change_integrations(session, broker, target):
     session.call("UpdateIntegration", "PATCH", own, {"updateMask": "description", "description": "new"})
     for verb in ("Pause", "Resume", "Test"):
         session.call(f"{verb}Integration", "POST", f"{own}:{verb.lower()}")
+    # A webhook gets no retained messages.
+    session.call("SendRetained", "POST", f"{own}:sendRetained", status=400)
     for verb in ("Replay", "Purge"):
         session.call(f"{verb}DeadLetters", "POST", f"{own}/deadLetters:{verb.lower()}")
     # Its backlog is empty, and refusals are audited too.

@@ -180,6 +180,9 @@ def prepare_messages(admin, space, folder, service):
     present = {**own, "name": "present"}
     hook = {"broker_id": space.id, "mqtt_topics": ["t"], "target": {"webhook": {"url": f"{service}/hook"}}}
     blocked, replaying, idle = (admin.good("CreateIntegration", name=name, **hook)["id"] for name in ("present", "one", "two"))
+    remote = {"mqtt": {"url": f"mqtt://{service.split('/')[2]}"}}
+    bridge = admin.good("CreateIntegration", name="bridge", broker_id=space.id, mqtt_topics=["unused"], target=remote)["id"]
+    admin.good("PauseIntegration", integration_id=bridge)
     admin.good("CreateStream", mqtt_topics=["t"], **present)
     reader = {**present, "login": space.id}
     admin.good("SetStreamReader", reader="present", position="earliest", **reader)
@@ -200,6 +203,7 @@ def prepare_messages(admin, space, folder, service):
         "UpdateIntegration": {"integration_id": blocked, "update_mask": "description", "description": "new"},
         "TryTransform": {"broker_id": space.id, "transform": "{payload}", "topic": "t", "payload": encoded(b"1")},
         "SkipMessages": {"integration_id": blocked, "numbers": [blocking.get("number", 0)]},
+        "SendRetained": {"integration_id": bridge},
         "SetStreamConnection": {**kafka, "database": "new"},
         "DeleteStreamConnection": {"folder_id": folder, "database": "present"},
         "CreateStream": {**own, "name": "new", "mqtt_topics": ["t"]},
