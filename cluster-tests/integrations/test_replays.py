@@ -122,7 +122,7 @@ def test_the_command_replays_a_range_of_the_topics_that_both_filters_match(clust
     code, _, error = cluster.run(*replay, "--topic", "a/x", "--topic", "a/y")
     assert code == 2 and "expected one --topic" in error
     code, _, error = cluster.run(*replay, "--until", "ago:6d")
-    assert code == 0 and "nothing from before its creation" in error
+    assert code == 0 and "nothing that arrived before its creation" in error
 
 
 @pytest.fixture
@@ -220,7 +220,7 @@ def test_a_range_between_two_times_has_only_messages_of_that_time(cluster, broke
     end = str(time.time_ns() // 1_000 + 600 * 10**6)
     assert read("--from", start, "--until", end) == ["first", "last"]
     assert read("--from", start, "--until", end, "--last", "5") == ["last", "first"]
-    assert len(read("--from", start)) == 1_102
+    assert read("--from", start) == ["first", "last"]
 
     counter = create(broker, "empty", {"webhook": {"url": hook.url}}, "out")
     start_replay(stream, counter, **{"from": start, "until": end})

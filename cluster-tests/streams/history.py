@@ -100,6 +100,8 @@ class History:
             if not page.get("hasMore"):
                 return found
             start = f"offset:{page['nextOffset']}"
+            if "since" in page:
+                query["since"] = page["since"]
 
     def reader(self, start: str, topic_filter: str = "", login: Login | None = None, node: int = 0, **fields: Any) -> Client5:
         """A subscribed client. `fields` are those of its CONNECT."""

@@ -20,18 +20,22 @@ def test_each_kind_of_start_gives_the_same_messages_in_mqtt_and_the_api(broker):
     assert payloads(kept) == numbered(6)
     assert before - 1 < kept[0].time / 1e6 < kept[-1].time / 1e6 < time.time() + 1
     starts = {"earliest": 0, "ago:1h": 0, f"offset:{kept[2].offset}": 2, str(kept[3].time): 3, str(kept[3].time + 1): 4,
-              "latest": 6, str(kept[-1].time + 10**10): 6}
+              "latest": 6}
     for start, first in starts.items():
         assert history.records(start) == kept[first:], start
+    future = str(kept[-1].time + 10**10)
+    assert history.records(future) == []
     assert history.records(f"offset:{kept[1].offset}", until=str(kept[4].time)) == kept[1:4]
 
     readers, old = {start: history.reader(start) for start in starts}, broker.client(broker.own)
+    early = history.reader(future)
     assert old.subscribe(f"$stream/history@offset:{kept[4].offset}/t/+") == [1]
     publish(broker, "t/a", ["live"])
     kept = history.records()
     for start, first in starts.items():
         assert take(readers[start], 7 - first) == kept[first:], start
         readers[start].expect_quiet()
+    early.expect_quiet()
     assert payloads(old.receive(3)) == [b"4", b"5", b"live"]
 
 
@@ -48,10 +52,14 @@ def test_a_time_may_be_written_in_any_unambiguous_form(broker):
     later = [*forms(published + margin), f"{published + timedelta(days=1):%Y-%m-%d}", "now"]
     for start in earlier + later:
         assert len(history.records(start)) == 1 - len(history.records(until=start)) == (start in earlier), start
+    later.remove("now")
     readers = {start: history.reader(start) for start in earlier + later}
     publish(broker, "t", ["new"])
     for start, reader in readers.items():
-        assert reader.message().payload == (b"old" if start in earlier else b"new"), start
+        if start in earlier:
+            assert reader.message().payload == b"old", start
+        else:
+            reader.expect_quiet()
     assert len(history.read("--from", f"{published:%Y-%m-%d}", "--until", forms(published + margin)[1]).splitlines()) == 2
 
 

@@ -111,7 +111,7 @@ pub(crate) fn no_stream(space: SpaceId, name: &str) -> Status {
 }
 
 pub(crate) fn of_stream(conflict: Conflict, edit: &StreamEdit) -> Status {
-    use StreamEdit::{Create, Delete, SetPosition, Update};
+    use StreamEdit::{Create, Delete, SetPosition, SetPositionSince, Update};
     match (conflict, edit) {
         (Conflict::NameTaken { .. }, Create { space, name, .. }) => Status::already_exists(
             format!("name: {space} already has a stream {}", quoted(name)),
@@ -126,9 +126,11 @@ pub(crate) fn of_stream(conflict: Conflict, edit: &StreamEdit) -> Status {
             no_stream(*space, name)
         }
         (Conflict::NotFound, SetPosition { name, .. }) => no_position(name),
-        (Conflict::TooMany, SetPosition { .. }) => Status::failed_precondition(format!(
-            "reader: limit reached: at most {STREAM_POSITIONS} stored positions for a stream, and {LOGIN_POSITIONS} for a login"
-        )),
+        (Conflict::TooMany, SetPosition { .. } | SetPositionSince { .. }) => {
+            Status::failed_precondition(format!(
+                "reader: limit reached: at most {STREAM_POSITIONS} stored positions for a stream, and {LOGIN_POSITIONS} for a login"
+            ))
+        }
         (Conflict::NotFound, _) => {
             Status::not_found("integration_id: the integration or its replay does not exist")
         }

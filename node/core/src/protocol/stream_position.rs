@@ -27,6 +27,13 @@ impl StreamPosition {
         after_date.is_some_and(|time| time.contains(['Z', 'z', '+', '-']))
     }
 
+    pub fn time(self) -> Option<WallTime> {
+        match self {
+            Self::Time(time) => Some(time),
+            Self::Earliest | Self::Latest | Self::Offset(_) => None,
+        }
+    }
+
     pub fn parse(text: &str, now: WallTime) -> Option<Self> {
         let text = text.trim();
         match text {

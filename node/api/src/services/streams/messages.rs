@@ -147,23 +147,20 @@ fn times(
     (from, until): (StreamPosition, StreamPosition),
     now: WallTime,
 ) -> Result<(Option<WallTime>, Option<WallTime>), Status> {
-    let time = |position| match position {
-        StreamPosition::Time(time) => Some(time),
-        _ => None,
+    let given = |field: &str, text: &str| match position(field, text, StreamPosition::Latest, now)?
+        .time()
+    {
+        None if !text.is_empty() => Err(Status::invalid_argument(format!(
+            "{field}: expected a time, found {}",
+            quoted(text)
+        ))),
+        time => Ok(time),
     };
-    let given =
-        |field: &str, text: &str| match time(position(field, text, StreamPosition::Latest, now)?) {
-            None if !text.is_empty() => Err(Status::invalid_argument(format!(
-                "{field}: expected a time, found {}",
-                quoted(text)
-            ))),
-            time => Ok(time),
-        };
     let before = given("before", &asked.before)?
         .into_iter()
-        .chain(time(until))
+        .chain(until.time())
         .min();
-    let since = given("since", &asked.since)?.max(before.and(time(from)));
+    let since = given("since", &asked.since)?.max(from.time());
     Ok((since, before))
 }
 
@@ -230,6 +227,7 @@ fn page(
             false => next < range.offsets.end,
         },
         descending: options.is_descending,
+        since: options.since.map(to_proto::time),
         ..Default::default()
     })
 }
@@ -254,7 +252,7 @@ fn with_gaps(
         matches!(start, StreamPosition::Time(time) if records.has_dropped_since(time));
     ListStreamMessagesResponse {
         restored: stream.was_restored_in(start, &covered),
-        missed: signed(stream.missing(records, covered) + u64::from(start_dropped)),
+        missed: signed(stream.missing(records, covered).max(start_dropped.into())),
         start_dropped,
         ..page
     }

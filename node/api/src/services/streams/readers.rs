@@ -84,11 +84,22 @@ pub(super) async fn set(
             context.cluster().cluster_time(),
         );
         let response = to_proto::any(&describe(state, &key, &position, lag));
-        let edit = StreamEdit::SetPosition {
-            stream: stream.spool,
-            login,
-            name: key.name,
-            offset: Some(offset),
+        let edit = match start.time() {
+            Some(since) if state.level() >= FeatureLevel::RELEASE_0_7 => {
+                StreamEdit::SetPositionSince {
+                    stream: stream.spool,
+                    login,
+                    name: key.name,
+                    offset,
+                    since,
+                }
+            }
+            _ => StreamEdit::SetPosition {
+                stream: stream.spool,
+                login,
+                name: key.name,
+                offset: Some(offset),
+            },
         };
         Ok((
             stream.space.id(),
@@ -108,9 +119,15 @@ fn offset_of(stream: &Stream, records: &Partition, start: StreamPosition) -> Res
     let offset = messages::range(records, ("position", start), StreamPosition::Latest)?
         .offsets
         .start;
-    let has_gap = matches!(start, StreamPosition::Time(time) if records.has_dropped_since(time))
-        || stream.was_restored_in(start, &(offset..offset));
-    Ok(offset.saturating_sub(has_gap.into()))
+    let Some(time) = start.time() else {
+        return Ok(offset);
+    };
+    let oldest = records
+        .has_dropped_since(time)
+        .then(|| records.next_pending(0));
+    let after_gap = oldest.into_iter().chain(stream.restored_since(time)).min();
+    let after_gap = after_gap.filter(|first| *first <= offset);
+    Ok(after_gap.map_or(offset, |first| first.saturating_sub(1)))
 }
 
 pub(super) async fn delete(

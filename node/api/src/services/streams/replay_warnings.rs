@@ -10,8 +10,9 @@ use mainstay_core::{
         integrations::Integration,
         replica::Replica,
         spools::Partition,
-        streams::{Stream, StreamRange},
+        streams::{ScanOptions, Stream, StreamRange},
     },
+    time::WallTime,
 };
 
 use super::{StreamHandler, messages};
@@ -37,14 +38,22 @@ pub(super) async fn of_results(
     handler: &StreamHandler,
     state: &Replica,
     (integration, folder): (&Arc<Integration>, FolderId),
-    (source, range, filter): (&Stream, &StreamRange, Option<&TopicFilter>),
+    source: &Stream,
+    (range, since, filter): (&StreamRange, Option<WallTime>, Option<&TopicFilter>),
 ) -> Vec<String> {
     let records = messages::partition(state, source).ok();
     let Some(records) = records.filter(|_| integration.settings.target.republishes()) else {
         return Vec::new();
     };
     let parts = (Arc::clone(integration), range.clone(), filter.cloned());
-    let read = move || Ok(samples(&records, &parts.0, &parts.1, parts.2.as_ref()));
+    let read = move || {
+        Ok(samples(
+            &records,
+            &parts.0,
+            (&parts.1, since),
+            parts.2.as_ref(),
+        ))
+    };
     let mut results = Vec::new();
     for Sample { message, weight } in handler.read_files(read).await.unwrap_or_default() {
         let own = transforms::results(&handler.context, (integration, &folder), message).await;
@@ -71,7 +80,7 @@ pub(super) async fn of_results(
 fn samples(
     records: &Partition,
     integration: &Integration,
-    range: &StreamRange,
+    (range, since): (&StreamRange, Option<WallTime>),
     filter: Option<&TopicFilter>,
 ) -> Vec<Sample> {
     let count = |offsets: Range<u64>| records.pending_in(&[offsets]);
@@ -81,6 +90,10 @@ fn samples(
     );
     // By messages, since a restore skips offsets.
     let start_of = |part: u64| records.first_of_last(to_end - total * part / PARTS);
+    let options = ScanOptions {
+        since,
+        is_descending: false,
+    };
     let sample = |part: u64| {
         let (start, end) = (start_of(part), start_of(part + 1));
         let (own, mut message, mut matches) = (
@@ -91,7 +104,7 @@ fn samples(
             None,
             0,
         );
-        let scanned = own.scan(records, SCAN_BYTES, |offset, record| {
+        let scanned = own.scan_with(records, options, SCAN_BYTES, |offset, record| {
             if matches == MATCHES {
                 return false;
             }

@@ -10,6 +10,7 @@ use mainstay_core::{
         replica::{FeatureLevel, Replica},
         streams::StreamEdit,
     },
+    time::WallTime,
 };
 use mainstay_proto::{
     mainstay::v1::{StartReplayRequest, StreamReplay, stream_replay::State},
@@ -49,16 +50,20 @@ pub(super) async fn start(
         )));
     }
     let records = messages::partition(&state, &stream)?;
+    let start = from.time();
+    let since = start.filter(|_| state.level() >= FeatureLevel::RELEASE_0_6);
     let from = stream.before_loss(&records, from);
     let find_range = move || messages::range(&records, ("from", from), until);
-    let range = handler.read_files(find_range).await?;
+    let mut range = handler.read_files(find_range).await?;
+    // Apply skips older messages only in a range that has an end time.
+    range.until = range.until.or(since.and(Some(WallTime(i64::MAX))));
     let target = lookup::find(caller, &state, Action::Change, id)
         .ok()
         .filter(|(one, _)| one.space == stream.space);
     let mut warnings = match target {
         Some(target) => {
-            replay_warnings::of_results(handler, &state, target, (&stream, &range, filter.as_ref()))
-                .await
+            let selection = (&range, since, filter.as_ref());
+            replay_warnings::of_results(handler, &state, target, &stream, selection).await
         }
         None => Vec::new(),
     };
@@ -85,12 +90,7 @@ pub(super) async fn start(
         let records = messages::partition(state, &stream)?;
         let total = records.pending_in(std::slice::from_ref(&range.offsets))
             + stream.missing(&records, range.offsets.clone());
-        let since = match from {
-            StreamPosition::Time(time) if state.level() >= FeatureLevel::RELEASE_0_6 => Some(time),
-            _ => None,
-        };
-        let start_dropped =
-            matches!(from, StreamPosition::Time(time) if records.has_dropped_since(time));
+        let start_dropped = start.is_some_and(|time| records.has_dropped_since(time));
         let response = StreamReplay {
             stream: asked.name.clone(),
             state: State::Running.into(),

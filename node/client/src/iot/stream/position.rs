@@ -48,7 +48,7 @@ pub(super) fn note_start_before_creation(stream: &Stream, from: StreamPosition) 
         && start < wall(created)
     {
         note(&format!(
-            "note: the stream has nothing from before its creation at {created}"
+            "note: the stream has nothing that arrived before its creation at {created}"
         ));
     }
 }

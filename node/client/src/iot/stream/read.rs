@@ -116,19 +116,16 @@ impl Read {
     /// That of the first page. Later ones have offsets in place of its times, so those are repeated.
     fn request(&self, stream: &Stream) -> ListStreamMessagesRequest {
         let time = |position: Option<StreamPosition>| {
-            position.filter(|one| matches!(one, StreamPosition::Time(_)))
+            let time = position.filter(|one| one.time().is_some());
+            time.map(position::text).unwrap_or_default()
         };
-        let before = time(self.until);
         ListStreamMessagesRequest {
             space_id: stream.space_id.clone(),
             name: stream.name.clone(),
             from: position::text(self.from),
             until: self.end(stream).map(position::text).unwrap_or_default(),
-            since: before
-                .and(time(Some(self.from)))
-                .map(position::text)
-                .unwrap_or_default(),
-            before: before.map(position::text).unwrap_or_default(),
+            since: time(Some(self.from)),
+            before: time(self.until),
             filter: self.filter.clone().unwrap_or_default(),
             client_id: self.client_id.clone().unwrap_or_default(),
             ..Default::default()

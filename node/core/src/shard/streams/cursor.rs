@@ -8,7 +8,7 @@ use crate::{
     protocol::stream_position::StreamPosition,
     state::{
         spools::{Chunk, PIECE_BYTES, Partition, Segment, SpoolRecord},
-        streams::Stream,
+        streams::{StartTime, StoredPosition, Stream},
     },
     time::{Moment, WallTime},
 };
@@ -22,9 +22,8 @@ pub(super) struct Cursor {
     pub(super) next: u64,
     /// `false` until a start at the oldest record has found one.
     is_exact: bool,
-    /// A start time, and the stream's next offset at the start. Older records below that offset are skipped wherever they are,
-    /// since times can be out of order. Later records are live messages.
-    from: Option<(WallTime, u64)>,
+    /// Older records are skipped wherever they are, since times can be out of order.
+    from: Option<StartTime>,
     /// Whole records from `next` on.
     data: Bytes,
     holds_block: bool,
@@ -46,6 +45,8 @@ pub(super) enum NoRecord {
     Waits,
     /// The stream has lost the next one.
     Gap,
+    /// The cursor has passed a chunk that has only records from before the start time.
+    SkippedChunk,
 }
 
 impl Cursor {
@@ -57,7 +58,13 @@ impl Cursor {
             StreamPosition::Latest => (end, None),
             StreamPosition::Offset(offset) if offset > end => return None,
             StreamPosition::Offset(offset) => (partition.next_pending(offset), None),
-            StreamPosition::Time(time) => (partition.first_since(time), Some((time, end))),
+            StreamPosition::Time(time) => (
+                partition.first_since(time),
+                Some(StartTime {
+                    time,
+                    end: u64::MAX,
+                }),
+            ),
         };
         Some(Self {
             next,
@@ -67,6 +74,14 @@ impl Cursor {
             holds_block: false,
             file: FileRead::Idle,
             is_at_end: false,
+        })
+    }
+
+    /// `None` for an offset beyond the end.
+    pub(super) fn at_stored(partition: &Partition, position: &StoredPosition) -> Option<Self> {
+        Some(Self {
+            from: position.start,
+            ..Self::new(partition, StreamPosition::Offset(position.offset))?
         })
     }
 
@@ -94,8 +109,7 @@ impl Cursor {
 
     /// The time before which records are skipped.
     pub(super) fn skips_before(&self) -> Option<WallTime> {
-        let (time, end) = self.from?;
-        (self.next < end).then_some(time)
+        self.from?.at(self.next)
     }
 
     /// Passes the next record, which has this length.
@@ -186,6 +200,15 @@ impl Cursor {
                 return Ok(());
             }
             Some(Segment::Chunk(chunk)) => {
+                let end = chunk.info().offsets().end;
+                let since = self.from.and_then(|from| from.at(end - 1));
+                if since
+                    .zip(chunk.times())
+                    .is_some_and(|(since, times)| times.latest < since)
+                {
+                    self.next = end;
+                    return Err(NoRecord::SkippedChunk);
+                }
                 if !matches!(self.file, FileRead::Requested) && self.retry_at(now).is_none() {
                     self.file = FileRead::Wanted(chunk.piece_from(found));
                 }

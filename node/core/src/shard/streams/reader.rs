@@ -141,11 +141,14 @@ impl Reader {
                 output.window.handle_full(now);
                 return TurnEnd::WindowIsFull;
             }
-            if let Err(why) = cursor.find_record(now, stream, partition) {
-                return match why {
-                    NoRecord::Waits => TurnEnd::Waits,
-                    NoRecord::Gap => TurnEnd::Gap,
-                };
+            match cursor.find_record(now, stream, partition) {
+                Ok(()) => {}
+                Err(NoRecord::Waits) => return TurnEnd::Waits,
+                Err(NoRecord::Gap) => return TurnEnd::Gap,
+                Err(NoRecord::SkippedChunk) => {
+                    *budget -= 1;
+                    continue;
+                }
             }
             let (offset, from, (data, bytes)) =
                 (cursor.next, cursor.skips_before(), cursor.record());

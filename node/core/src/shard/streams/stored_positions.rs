@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{
     cluster::shard_messages::ControlRequest,
-    protocol::{codec::ReasonCode, stream_position::StreamPosition},
+    protocol::codec::ReasonCode,
     session::PendingFilter,
     shard::{
         Shard,
@@ -152,7 +152,7 @@ impl Shard {
                 None => deleted.push(*id),
                 Some(position) if position.version == report.version => {}
                 Some(position) => {
-                    reader.cursor = Cursor::new(partition, StreamPosition::Offset(position.offset));
+                    reader.cursor = Cursor::at_stored(partition, position);
                     let next = (reader.cursor.as_ref()).map_or(position.offset, |one| one.next);
                     let missed = stream.missing(partition, position.offset..next);
                     (report.version, report.offset, report.missed) =

@@ -273,19 +273,20 @@ fn the_disconnect_waits_for_acknowledgements_but_not_for_long() {
 }
 
 #[test]
-fn a_start_time_skips_older_history_behind_a_message_from_a_clock_that_was_ahead_but_no_live_message()
- {
+fn a_start_time_skips_every_older_message_and_opens_no_file_that_has_only_such() {
     let mut rig = StreamRig::new();
     let append_at = |rig: &mut StreamRig, hour: i64, count| {
         rig.time = WallTime((1_767_225_600 + hour * 3_600) * 1_000_000_000);
         rig.append(count);
     };
-    for (hour, count) in [(24, 2), (-1, 40), (1, 2)] {
+    for (hour, count) in [(24, 2), (-1, 100), (1, 2)] {
         append_at(&mut rig, hour, count);
     }
     let (conn, _) = rig.subscribe(device(), "$stream/history@1767225600");
     append_at(&mut rig, -1, 2);
-    assert_eq!(rig.offsets(conn), [1, 43, 45]);
+    append_at(&mut rig, 0, 2);
+    assert!(rig.spools.chunks().count() > 5 && rig.run() <= 3);
+    assert_eq!(rig.offsets(conn), [1, 103, 107]);
 }
 
 #[test]

@@ -211,7 +211,11 @@ impl Shard {
                 (StreamPosition::Offset(stored.offset), Some(stored))
             }
         };
-        let cursor = Cursor::new(partition, start).ok_or(StreamRefusal::BeyondEnd)?;
+        let cursor = match stored {
+            Some(position) => Cursor::at_stored(partition, position),
+            None => Cursor::new(partition, start),
+        };
+        let cursor = cursor.ok_or(StreamRefusal::BeyondEnd)?;
         let (start, next) = (stream.before_loss(partition, start), cursor.next);
         let (first, missed) = match start {
             StreamPosition::Offset(offset) => (offset, stream.missing(partition, offset..next)),

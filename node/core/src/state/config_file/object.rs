@@ -161,6 +161,7 @@ impl ObjectKey {
                 StreamEdit::StartReplay { .. }
                 | StreamEdit::StartReplaySince { .. }
                 | StreamEdit::SetPosition { .. }
+                | StreamEdit::SetPositionSince { .. }
                 | StreamEdit::CancelReplay { .. }
                 | StreamEdit::ContinueReplay(_) => Vec::new(),
             },

@@ -4,9 +4,10 @@ use std::{ops::Range, sync::Arc};
 
 use super::testing::*;
 use crate::{
-    ids::{Incarnation, NodeId},
+    ids::{ClientId, Incarnation, NodeId},
     protocol::{
         body::BodyRef,
+        origin::{MessageKind, SiteOrigin},
         stream_position::StreamPosition::{self, Earliest, Latest, Offset, Time},
         topic::TopicFilter,
     },
@@ -14,13 +15,13 @@ use crate::{
         catalog::{Conflict, Edit},
         integrations::{IntegrationEdit, IntegrationRecord},
         replica::{Command, Effect, FeatureLevel, Outcome, Refusal, Replica},
-        spools::{Partition, SpoolId, SpoolLimits},
+        spools::{Partition, Segment, SpoolId, SpoolLimits},
         streams::{
             PositionKey, PositionUpdate, RangeError, ReaderProgress, ReplayBatch, ReplayState,
-            ScanOptions, StreamEdit, StreamRange, StreamSettings,
+            ScanOptions, StartTime, StreamEdit, StreamRange, StreamSettings,
         },
     },
-    time::WallTime,
+    time::{MessageTime, WallTime},
 };
 
 /// Two records with such a payload make a chunk of a stream of [`MAX_BYTES`].
@@ -373,6 +374,116 @@ fn a_stream_remembers_the_latest_time_that_it_has_dropped() {
     );
     assert!(records.has_dropped_since(WallTime(oldest - 1)));
     assert!(!records.has_dropped_since(WallTime(oldest)));
+}
+
+#[test]
+fn a_stream_remembers_the_latest_time_of_a_damaged_chunk_before_a_backlog() {
+    let mut scenario = Scenario::new();
+    scenario.append(
+        scenario.stream,
+        [10, 11, 12, 13, 50, 14, 15, 16, 17, 18, 60],
+    );
+    let Some(Segment::Chunk(chunk)) = scenario.records(scenario.stream).segment(4) else {
+        panic!("the record is not sealed");
+    };
+    let info = *chunk.info();
+    scenario.run(Command::SkipChunk(info));
+    scenario.restart();
+    let records = scenario.records(scenario.stream);
+    assert!(records.has_dropped_since(WallTime(50)) && !records.has_dropped_since(WallTime(51)));
+}
+
+#[test]
+fn a_restore_is_reported_although_a_backlog_lies_between_it_and_the_range() {
+    let mut scenario = Scenario::new();
+    let (stream, restore) = (scenario.stream, 1 << 60);
+    scenario.log.replica.skip_stream_offsets(WallTime(restore));
+    scenario.append(stream, [5, 6, restore + 2_000]);
+    let is_reported = |time| {
+        let start = Time(WallTime(time));
+        let range = StreamRange::new(scenario.records(stream), start, Latest).unwrap();
+        let own = scenario.log.replica.streams().get(stream).unwrap();
+        own.was_restored_in(start, &range.offsets)
+    };
+    assert!(is_reported(100) && !is_reported(restore + 1_000));
+}
+
+#[test]
+fn a_position_keeps_its_start_time_until_it_is_set_again() {
+    let mut scenario = Scenario::new();
+    scenario.append(scenario.stream, [50, 10, 60]);
+    let (stream, login, time) = (scenario.stream, space().id(), WallTime(40));
+    let mut start_after = |edit| {
+        scenario.run(stream_edit(edit));
+        scenario.restart();
+        let positions = scenario.log.replica.streams().positions(stream);
+        let key = PositionKey::unfiltered(login, "billing");
+        positions.get(&key).unwrap().start
+    };
+    let by_time = StreamEdit::SetPositionSince {
+        stream,
+        login,
+        name: "billing".into(),
+        offset: 0,
+        since: time,
+    };
+    assert_eq!(start_after(by_time), Some(StartTime { time, end: 3 }));
+    let by_offset = StreamEdit::SetPosition {
+        stream,
+        login,
+        name: "billing".into(),
+        offset: Some(0),
+    };
+    assert_eq!(start_after(by_offset), None);
+}
+
+#[test]
+fn a_replayed_message_of_a_site_keeps_its_event_id_its_arrival_and_its_kind() {
+    let mut scenario = Scenario::new();
+    let backlog = scenario.integration("t/#", None);
+    let origins = [1, 2].map(|source| SiteOrigin {
+        at: WallTime(5),
+        serial: 0,
+        source,
+        kind: MessageKind::Expired,
+        client_id: ClientId("press".into()),
+    });
+    let now = MessageTime {
+        wall: WallTime(900),
+        ..scenario.log.replica.time().unwrap().into()
+    };
+    let live = origins.each_ref().map(|origin| {
+        let record = IntegrationRecord {
+            topic: "t/1",
+            ..IntegrationRecord::default()
+        };
+        record.arrived(now, origin.kind, Some(origin))
+    });
+    for record in live {
+        let block = record.to_block_for(scenario.stream, now.cluster);
+        let partition = scenario.stream.partition();
+        scenario.run(Command::Append { partition, block });
+    }
+    scenario.start_replay();
+    scenario.feed(backlog);
+    let copies = scenario
+        .records(backlog)
+        .read_pending(0, 9, usize::MAX)
+        .unwrap();
+    let sink = scenario
+        .log
+        .replica
+        .integrations()
+        .get(&id("sink"))
+        .unwrap();
+    assert_eq!(copies.len(), 2);
+    assert_ne!(live[0].id(sink, 7), live[1].id(sink, 7));
+    for ((offset, bytes), original) in copies.iter().zip(live) {
+        let copy = IntegrationRecord::decode(bytes).unwrap();
+        assert_eq!(copy.id(sink, *offset), original.id(sink, 7));
+        assert_eq!((copy.at, copy.received_at()), (WallTime(5), now.wall));
+        assert_eq!(copy.kind(), MessageKind::Expired);
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use crate::{
     time::{ClusterTime, WallTime},
 };
 
-/// Records have the time of their publisher's node, so they are not sorted by it. Stored by the position of its fields.
+/// Records are not sorted by time: a site's backlog can be days older than its neighbours. Stored by the position of its fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ChunkTimes {
     pub earliest: WallTime,

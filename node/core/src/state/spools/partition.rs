@@ -36,7 +36,8 @@ pub struct Partition {
     pub(super) acknowledged: u64,
     /// Whether its records are those of a stream.
     pub(super) is_of_stream: bool,
-    /// Of a stream: the latest time of the records that were dropped before its oldest one. Stored from feature level 10 on.
+    /// Of a stream: the latest time of the records that were dropped before its oldest one, and from feature level 11 on, of those
+    /// that were skipped as damaged. Stored from level 10 on.
     pub(super) dropped_until: Option<WallTime>,
 }
 

@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 use crate::{
     state::spools::{
-        Chunk, ChunkReadError, ChunkTimes, Partition, PartitionId, Segment, SpoolId, Spools,
+        Chunk, ChunkInfo, ChunkReadError, ChunkTimes, Partition, PartitionId, Segment, SpoolId,
+        Spools,
     },
     time::{ClusterTime, WallTime},
 };
@@ -164,6 +165,18 @@ impl Spools {
             Some(at) => self.retention.set(id.spool, at),
             None => _ = self.retention.remove(id.spool),
         }
+    }
+
+    /// Remembers the latest time of a damaged chunk before it is skipped. Times are out of order, so its neighbours do not tell it.
+    pub(in crate::state) fn note_lost_chunk(&mut self, info: &ChunkInfo) {
+        self.update(info.partition, |partition| {
+            let times = partition
+                .chunks
+                .get(&info.first)
+                .and_then(|one| one.times());
+            let latest = times.map(|times| times.latest);
+            partition.dropped_until = partition.dropped_until.max(latest);
+        });
     }
 
     pub(in crate::state) fn set_dropped_until(&mut self, id: PartitionId, time: Option<WallTime>) {

@@ -62,6 +62,14 @@ pub enum StreamEdit {
         name: Arc<str>,
         offset: Option<u64>,
     },
+    /// `SetPosition` by a time. From feature level 11 on.
+    SetPositionSince {
+        stream: SpoolId,
+        login: ResourceId,
+        name: Arc<str>,
+        offset: u64,
+        since: WallTime,
+    },
 }
 
 /// Apply reads no chunk, so a batch has the records that it adds to the backlog.
@@ -82,7 +90,7 @@ impl StreamEdit {
     pub fn bytes(&self) -> usize {
         match self {
             Self::Create { settings, .. } | Self::Update { settings, .. } => settings.bytes(),
-            Self::SetPosition { name, .. } => name.len(),
+            Self::SetPosition { name, .. } | Self::SetPositionSince { name, .. } => name.len(),
             Self::StartReplay { filter, .. } | Self::StartReplaySince { filter, .. } => {
                 filter.as_ref().map_or(0, |one| one.as_str().len())
             }

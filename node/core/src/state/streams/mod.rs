@@ -16,7 +16,8 @@ mod streams;
 pub use edit::{ReplayBatch, StreamEdit};
 pub(in crate::state) use positions::keys_of;
 pub use positions::{
-    PositionKey, PositionUpdate, ReaderLag, ReaderProgress, StoredPosition, StoredPositions,
+    PositionKey, PositionUpdate, ReaderLag, ReaderProgress, StartTime, StoredPosition,
+    StoredPositions,
 };
 pub use range::ScanOptions;
 pub use range::{RangeError, StreamRange};

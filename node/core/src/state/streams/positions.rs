@@ -44,6 +44,17 @@ pub struct StoredPosition {
     pub rules: Option<u64>,
     /// When that last changed, and the stream's next offset then.
     pub rules_edited: Option<(ClusterTime, u64)>,
+    /// If the position was set by a time, from feature level 11 on. A snapshot has it in a record of its own.
+    #[serde(skip)]
+    pub start: Option<StartTime>,
+}
+
+/// A reader skips the records below the offset `end` that are older than `time`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartTime {
+    pub time: WallTime,
+    /// For a stored position, the stream's next offset when it was set: a rewind must not cost the backlog that a site sends later.
+    pub end: u64,
 }
 
 /// What a node reports of its readers.
@@ -109,6 +120,13 @@ impl PositionKey {
     }
 }
 
+impl StartTime {
+    /// The time before which the record with this offset is skipped.
+    pub(crate) fn at(self, offset: u64) -> Option<WallTime> {
+        (offset < self.end).then_some(self.time)
+    }
+}
+
 impl StoredPosition {
     pub fn new(offset: u64, version: LogPosition, used_at: WallTime) -> Self {
         Self {
@@ -120,6 +138,7 @@ impl StoredPosition {
             missed_at: None,
             rules: None,
             rules_edited: None,
+            start: None,
         }
     }
 

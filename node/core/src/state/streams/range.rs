@@ -17,7 +17,7 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamRange {
     pub offsets: Range<u64>,
-    /// Records from this time on are skipped. They do not end the range, since nodes' clocks differ.
+    /// Records from this time on are skipped. They do not end the range, since times can be out of order.
     pub until: Option<WallTime>,
 }
 
@@ -37,7 +37,8 @@ pub enum RangeError {
 }
 
 impl StreamRange {
-    /// `from` is inclusive and `until` exclusive. A time as `from` stands for the first record that is not older.
+    /// `from` is inclusive and `until` exclusive. A time as `from` stands for the first record that is not older;
+    /// older ones can follow it, so a scan needs that time as [`ScanOptions::since`].
     ///
     /// # Errors
     /// [`RangeError`].

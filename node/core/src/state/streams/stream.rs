@@ -84,13 +84,17 @@ impl Stream {
     /// Whether the cluster was restored within these offsets, which begin at `start`. The former one may have had further
     /// messages there.
     pub fn was_restored_in(&self, start: StreamPosition, offsets: &Range<u64>) -> bool {
-        self.unused.iter().any(|one| {
-            // The offsets after a restore begin at its time in microseconds.
-            let micros = one.end.cast_signed();
-            let is_earlier = matches!(start, StreamPosition::Time(time) if time.0 / 1_000 < micros);
-            is_earlier && one.end == offsets.start
-                || offsets.start.max(one.start) < offsets.end.min(one.end)
-        })
+        // A site's backlog can lie between a restore and the first record of the range.
+        let restored = start.time().and_then(|time| self.restored_since(time));
+        let overlaps = |one: &Range<u64>| offsets.start.max(one.start) < offsets.end.min(one.end);
+        restored.is_some_and(|first| first <= offsets.start) || self.unused.iter().any(overlaps)
+    }
+
+    /// The offset at which the stream continued after the first restore that followed this time.
+    pub fn restored_since(&self, time: WallTime) -> Option<u64> {
+        // The offsets after a restore begin at its time in microseconds.
+        let mut firsts = self.unused.iter().map(|one| one.end);
+        firsts.find(|micros| time.0 / 1_000 < micros.cast_signed())
     }
 
     /// A time among messages that were skipped as damaged becomes their first offset, so that they count as missed.

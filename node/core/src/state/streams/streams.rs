@@ -9,7 +9,9 @@ use crate::{
     ids::SpaceId,
     state::{
         spools::SpoolId,
-        streams::{PositionKey, Replay, ReplayDetails, StoredPosition, StoredPositions, Stream},
+        streams::{
+            PositionKey, Replay, ReplayDetails, StartTime, StoredPosition, StoredPositions, Stream,
+        },
     },
     time::{ClusterTime, WallTime},
 };
@@ -60,6 +62,8 @@ pub(crate) enum Record {
     Former(FormerStreams),
     /// The latest time of the messages that a stream has dropped.
     DroppedUntil(SpoolId, WallTime),
+    /// Follows its position. From feature level 11 on.
+    PositionStart(SpoolId, PositionKey, StartTime),
 }
 
 impl Streams {
@@ -210,8 +214,12 @@ impl Streams {
         let deleted = deleted.map(|(space, all)| Record::Deleted(*space, Arc::clone(all)));
         let streams = self.iter().cloned().map(Record::Stream);
         let positions = self.positions.iter().flat_map(|(spool, all)| {
-            all.iter()
-                .map(|(key, one)| Record::Position(*spool, key.clone(), one.clone()))
+            all.iter().flat_map(|(key, one)| {
+                let start = one
+                    .start
+                    .map(|start| Record::PositionStart(*spool, key.clone(), start));
+                std::iter::once(Record::Position(*spool, key.clone(), one.clone())).chain(start)
+            })
         });
         let details = self.replay_details.iter();
         let ends = self.deferral_ends.iter();

@@ -99,6 +99,9 @@ impl Replica {
             self.integrations
                 .update_status(spool.backlog(), |status| status.dropped += dropped);
         }
+        if spool.is_of_stream() && self.level >= FeatureLevel::RELEASE_0_7 {
+            self.spools.note_lost_chunk(chunk);
+        }
         self.progress(step, chunk.partition, &offsets)
     }
 

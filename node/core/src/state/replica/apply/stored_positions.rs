@@ -9,7 +9,9 @@ use crate::{
         catalog::Conflict,
         replica::{Effect, FeatureLevel, Outcome, Replica, apply::CommandContext},
         spools::SpoolId,
-        streams::{PositionKey, PositionUpdate, StoredPosition, StoredPositions, keys_of},
+        streams::{
+            PositionKey, PositionUpdate, StartTime, StoredPosition, StoredPositions, keys_of,
+        },
     },
     time::{ClusterTime, WallTime},
 };
@@ -74,7 +76,7 @@ impl Replica {
         step: &mut CommandContext<'_>,
         at: WallTime,
         (spool, login, name): (SpoolId, ResourceId, &Arc<str>),
-        offset: Option<u64>,
+        (offset, since): (Option<u64>, Option<WallTime>),
     ) -> Result<(), Conflict> {
         let (_, next) = self.offsets_for(spool, login)?;
         self.streams.change_positions(spool, |all| {
@@ -93,6 +95,7 @@ impl Replica {
                     continue;
                 };
                 let mut position = StoredPosition::new(offset.min(next), step.position, at);
+                position.start = since.map(|time| StartTime { time, end: next });
                 if let Some(before) = before {
                     (position.rules, position.rules_edited) = (before.rules, before.rules_edited);
                 }

@@ -141,7 +141,20 @@ impl Replica {
                 name,
                 offset,
             } => {
-                self.set_position(step, at, (*stream, *login, name), *offset)?;
+                self.set_position(step, at, (*stream, *login, name), (*offset, None))?;
+            }
+            StreamEdit::SetPositionSince {
+                stream,
+                login,
+                name,
+                offset,
+                since,
+            } => {
+                if self.level < FeatureLevel::RELEASE_0_7 {
+                    return Err(Conflict::Stale);
+                }
+                let start = (Some(*offset), Some(*since));
+                self.set_position(step, at, (*stream, *login, name), start)?;
             }
             StreamEdit::CancelReplay { integration } => {
                 let backlog = self.backlog_of(integration)?;
@@ -270,7 +283,7 @@ impl Replica {
             .filter(|_| !self.streams.is_replaying(backlog))
             .ok_or(Conflict::Stale)?;
         let details = ReplayDetails {
-            // Without an end time, all later offsets follow: a republished message keeps an older time.
+            // Only 0.6.0 proposes a start time without an end time, and means all later offsets by it.
             since: since.filter(|_| range.until.is_some()),
             is_start_dropped: since.is_some_and(|time| records.has_dropped_since(time)),
             outcomes: ReplayCounts::default(),

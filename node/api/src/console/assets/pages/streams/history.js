@@ -126,7 +126,13 @@ async function messages(page, stream, refresh) {
     columns: [
       ...messageColumns(showMessage),
       { title: "Publisher", cell: publisher },
-      { title: "Time", kind: "number", cell: (message) => dateTime(message.time), sort: (message) => Number(message.offset) },
+      // The offset orders the messages of one millisecond.
+      {
+        title: "Time",
+        kind: "number",
+        cell: (message) => dateTime(message.time),
+        sort: (message) => `${Date.parse(message.time ?? "")} ${message.offset}`,
+      },
     ],
   });
 
@@ -149,7 +155,7 @@ async function messages(page, stream, refresh) {
 
   draw();
   const filters = stream.mqttTopics.map((filter, index) => [index > 0 && ", ", code(filter)]);
-  const oldest = stream.messages ? `; its oldest message is ${duration(stream.age ?? 0)} old.` : ".";
+  const oldest = stream.messages ? `; its oldest message arrived ${duration(stream.age ?? 0)} ago.` : ".";
   const description = ["The stream ", link(streamHref(stream), stream.name), " keeps ", filters, oldest];
   const actions = [button("Export CSV", () => exportCsv(page, stream, query), { icon: "download" }), button("Refresh", refresh)];
   return [notices, chartCard, card({ title: "Messages", description, actions }, list.element)];

@@ -16,6 +16,7 @@ import { streamPath } from "./model.js";
  * @property {string} [missed]
  * @property {boolean} [startDropped]
  * @property {boolean} [restored]
+ * @property {string} [since]
  */
 
 /** These bound what one `read` costs the browser and the node, which scans up to 16 MiB for a page. */
@@ -23,7 +24,7 @@ const PART_MESSAGES = 5000;
 const PART_PAGES = 15;
 
 export class StreamPager {
-  /** @type {StreamMessage[]} What `read` has collected, the oldest first. */
+  /** @type {StreamMessage[]} What `read` has collected, in the order of arrival. */
   messages = [];
   hasOlder = true;
   isReading = false;
@@ -43,7 +44,7 @@ export class StreamPager {
     this.#page = page;
     this.#address = `${streamPath(stream)}/messages`;
     // Later pages replace a time with an offset, and times are not always in the order of offsets.
-    this.#query = { ...query, since: query.until && query.from !== "earliest" ? query.from : "", before: query.until };
+    this.#query = { ...query, since: "", before: query.until };
     this.#until = query.until;
   }
 
@@ -71,6 +72,8 @@ export class StreamPager {
     /** @type {Response} */
     const response = await this.#page.get(this.#address, { ...this.#query, ...range });
     const { messages = [], nextOffset = "0", hasMore = false, missed = "0", startDropped = false, restored = false } = response;
+    // A relative start would move from page to page.
+    if (response.since) this.#query = { ...this.#query, from: response.since, since: response.since };
     this.gaps.missed += Number(missed);
     this.gaps.startDropped ||= startDropped;
     this.gaps.restored ||= restored;

@@ -66,7 +66,7 @@ export function valuesChart(page, { withTopics }) {
     fields.hidden = series.size < (withTopics ? 1 : 2);
     const { points: all, states } = series.get(field) ?? {};
     if (!all) return patch(plot, h("p", { class: "hint" }, NOTHING));
-    // Nodes' clocks differ, so the order of offsets is not always that of times.
+    // Sites send backlogs, and clocks differ, so the order of offsets is not always that of times.
     const points = extremes(all.sort((a, b) => a.time - b.time));
     const summary = [
       all.length < own.length
