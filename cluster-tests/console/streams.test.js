@@ -59,7 +59,7 @@ test("a stream", async (t) => {
     await Promise.all(Array.from({ length: BULK }, (_, index) => sensor.publishAsync("meter/1", String(index), { qos: 1 })));
     const tab = await openTab(t, consoleLink());
     await tab.go(`${topics}&tab=history&stream=bulk`);
-    await tab.see("5,000 messages since");
+    await tab.see("5,000 messages that arrived since");
     await tab.main.getByRole("img", { name: "Payload: Last 6,499" }).waitFor();
     await tab.click("Next");
     await tab.click("Load older messages");

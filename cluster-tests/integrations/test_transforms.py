@@ -100,6 +100,7 @@ def test_the_input_describes_the_message_and_its_publisher(cluster: Cluster, bro
     milliseconds = first.pop("timestamp")
     assert first.pop("timestamp_ns") // 1_000_000 == milliseconds
     assert before - WAIT < milliseconds / 1000 < time.time() + WAIT
+    assert first.pop("received_at") == first["time"]
     assert datetime.datetime.fromisoformat(first.pop("time")).timestamp() == pytest.approx(milliseconds / 1000, abs=0.002)
     assert first == {
         "id": hook.received()[0].id, "event": "message", "topic": "a//ü", "levels": ["a", "", "ü"], "client_id": "pump",

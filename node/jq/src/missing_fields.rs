@@ -16,11 +16,12 @@ use jaq_core::{
 use crate::syntax::{Code, call, constant_key, first_field, piped};
 
 /// A transform's input has these, so reading them needs no check.
-const MESSAGE_FIELDS: [&str; 15] = [
+const MESSAGE_FIELDS: [&str; 16] = [
     "id",
     "time",
     "timestamp",
     "timestamp_ns",
+    "received_at",
     "event",
     "topic",
     "levels",

@@ -61,6 +61,7 @@ pub struct Program {
     filter: Filter<Data>,
     variables: Option<Value>,
     reads_payload: bool,
+    reads_received_at: bool,
     examines_payload: bool,
     computes_payload: bool,
     is_strict: bool,
@@ -91,6 +92,7 @@ impl Program {
         let payload_use = use_of(&program, &PAYLOAD_FIELDS);
         let examines_payload =
             payload_use == Use::Reads && use_of(&program, &["payload"]) != Use::None;
+        let reads_received_at = use_of(&program, &["received_at"]) > Use::Passes;
         if environment == Environment::Isolated {
             missing_fields::add_checks(&mut program);
         }
@@ -162,6 +164,7 @@ impl Program {
             filter,
             variables,
             reads_payload: payload_use > Use::Passes,
+            reads_received_at,
             examines_payload,
             computes_payload: rewriter.computes_payload,
             is_strict,
@@ -189,6 +192,11 @@ impl Program {
     /// `false` only if no result depends on `.payload` or `.payload_base64`, and one that is the input has both unchanged.
     pub fn reads_payload(&self) -> bool {
         self.reads_payload
+    }
+
+    /// `false` only if no result depends on `.received_at`.
+    pub fn reads_received_at(&self) -> bool {
+        self.reads_received_at
     }
 
     /// `false` only if it at most passes `.payload` on, or builds its results without that field.

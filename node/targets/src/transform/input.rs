@@ -8,6 +8,7 @@ use mainstay_core::{
     ids::ResourceId,
     protocol::codec::{Kind, Properties, Value},
     state::integrations::IntegrationRecord,
+    time::WallTime,
 };
 use mainstay_jq::{Map, Program, Rc, Val, parse_json_bytes};
 use serde_json::value::RawValue;
@@ -32,6 +33,8 @@ pub(super) struct Input<'a> {
     pub(super) payload_base64: Val,
     /// It is neither JSON nor text. `payload` is then its bytes.
     pub(super) is_binary: bool,
+    /// `None` if the program does not read it.
+    received_at: Option<WallTime>,
 }
 
 impl<'a> Input<'a> {
@@ -65,6 +68,7 @@ impl<'a> Input<'a> {
             is_binary,
             payload,
             payload_base64,
+            received_at: program.reads_received_at().then(|| record.received_at()),
         }
     }
 
@@ -76,9 +80,12 @@ impl<'a> Input<'a> {
     pub(super) fn to_fields(&self, message: JobMessage<'_>, object: &mut InputObject) -> Rc<Map> {
         let record = &self.record;
         let text = |text: &str| Val::utf8_str(self.encoded.slice_ref(text.as_bytes()));
-        let mut time = Vec::with_capacity(32);
-        json::write_time(&mut time, record.at);
-        let time = Bytes::from(time);
+        let time = rfc3339(record.at);
+        let received_at = match self.received_at {
+            None => Val::Null,
+            Some(at) if at == record.at => time.clone(),
+            Some(at) => rfc3339(at),
+        };
         let device = record.device.as_ref().map_or("", ResourceId::as_str);
         let levels = record.topic.split('/').filter(|_| record.event.is_none());
         let user_properties = self.properties.iter().filter_map(|(_, value)| match value {
@@ -87,12 +94,13 @@ impl<'a> Input<'a> {
         });
         let fields = [
             ("id", Val::utf8_str(message.id.hyphenated().to_vec())),
-            ("time", Val::utf8_str(time.slice(1..time.len() - 1))),
+            ("time", time),
             ("timestamp", Val::from((record.at.0 / 1_000_000) as isize)),
             (
                 "timestamp_ns",
                 Val::from(unique_time(record, message.offset) as isize),
             ),
+            ("received_at", received_at),
             ("event", Val::utf8_str(json::event_name(record))),
             ("topic", text(record.topic)),
             ("levels", levels.map(text).collect()),
@@ -117,6 +125,13 @@ impl<'a> Input<'a> {
     }
 }
 
+fn rfc3339(time: WallTime) -> Val {
+    let mut quoted = Vec::with_capacity(32);
+    json::write_time(&mut quoted, time);
+    let quoted = Bytes::from(quoted);
+    Val::utf8_str(quoted.slice(1..quoted.len() - 1))
+}
+
 /// jq also reads `007`, `+49170` and `nan` as numbers. As a whole payload, these are identifiers or words.
 fn parse_payload(bytes: &Bytes) -> Option<Val> {
     let value = match parse_json_bytes(bytes)? {
@@ -136,6 +151,8 @@ fn unique_time(record: &IntegrationRecord<'_>, offset: u64) -> u64 {
     let offset = record.serial(offset);
     // The high bits name the partition. The golden ratio keeps the counts of any two far apart.
     let count = (offset & u64::MAX >> 16) + (offset >> 48) * 618_034;
+    // Sites number their messages alike. The source is a hash, so it shifts the counts of each by another amount.
+    let count = count + record.source() % NANOS_PER_MILLI;
     let nanos = record.at.0.max(0).cast_unsigned();
     nanos - nanos % NANOS_PER_MILLI + count % NANOS_PER_MILLI
 }
@@ -159,5 +176,85 @@ fn parsed_keys(value: &Val) -> usize {
         Val::Obj(entries) => entries.len() + entries.values().map(parsed_keys).sum::<usize>(),
         Val::Arr(items) => items.iter().map(parsed_keys).sum(),
         _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use mainstay_core::{
+        protocol::origin::MessageKind,
+        state::integrations::{Arrival, MessageId, Provenance},
+        time::ClusterTime,
+    };
+    use mainstay_jq::Environment;
+
+    use super::*;
+
+    const SECOND: i64 = 1_000_000_000;
+
+    fn of_site(source: u64, serial: u64) -> IntegrationRecord<'static> {
+        IntegrationRecord {
+            at: WallTime(SECOND),
+            topic: "t",
+            provenance: Some(Provenance {
+                serial,
+                bridge: None,
+                is_republished: false,
+                replay: None,
+                source,
+            }),
+            arrival: Some(Arrival {
+                wall: WallTime(60 * SECOND),
+                cluster: ClusterTime(0),
+                kind: MessageKind::Live,
+            }),
+            ..IntegrationRecord::default()
+        }
+    }
+
+    fn received_at(program: &str, record: &IntegrationRecord<'_>) -> Val {
+        let program = Program::compile(program, Environment::Isolated).unwrap();
+        let encoded = record.to_block(ClusterTime(0)).data;
+        let message = JobMessage {
+            id: MessageId([0; 16]),
+            offset: 0,
+            record: &encoded,
+        };
+        let fields = Input::new(&encoded, &program).to_fields(message, &mut InputObject::default());
+        fields.get(&Val::utf8_str("received_at")).unwrap().clone()
+    }
+
+    #[test]
+    fn the_arrival_is_formatted_only_for_a_program_that_can_read_it() {
+        let record = of_site(1, 1);
+        let arrival = Val::utf8_str("1970-01-01T00:01:00Z");
+        for program in [".payload = .received_at", "{received_at}", "{payload: .}"] {
+            assert_eq!(received_at(program, &record), arrival, "{program}");
+        }
+        for program in [".", ".payload |= {temp}", "{topic, payload: .time}"] {
+            assert_eq!(received_at(program, &record), Val::Null, "{program}");
+        }
+        let local = IntegrationRecord {
+            arrival: None,
+            ..record
+        };
+        let published = Val::utf8_str("1970-01-01T00:00:01Z");
+        assert_eq!(received_at("{payload: .}", &local), published);
+    }
+
+    #[test]
+    fn the_unique_time_separates_sites_and_their_messages_but_not_repeats() {
+        let mut times = BTreeSet::new();
+        for source in [u64::MAX, 0x1234_5678_9abc_def0] {
+            for serial in u64::MAX - 99..=u64::MAX {
+                let record = of_site(source, serial);
+                let time = unique_time(&record, 0);
+                assert_eq!(unique_time(&record, 17), time);
+                assert_eq!(time / NANOS_PER_MILLI, 1_000);
+                assert!(times.insert(time));
+            }
+        }
     }
 }

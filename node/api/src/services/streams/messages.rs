@@ -265,6 +265,7 @@ fn message(offset: u64, record: &IntegrationRecord<'_>) -> StreamMessage {
     };
     StreamMessage {
         offset: signed(offset),
+        received_at: Some(to_proto::time(record.received_at())),
         message: Some(TopicMessage {
             time: Some(to_proto::time(record.at)),
             username: record.username.to_owned(),

@@ -55,7 +55,7 @@ impl<'a> Export<'a> {
             let line = format!("{} {}\n", stored.offset, tail_line(message));
             return Ok(self.printer.raw(line.as_bytes())?);
         }
-        self.print_value(stored.offset, message)
+        self.print_value(stored, message)
     }
 
     /// After a page. Only an export as CSV shows it: scripts may take other output on standard error for a warning.
@@ -73,10 +73,10 @@ impl<'a> Export<'a> {
         }
     }
 
-    fn print_value(&self, offset: i64, message: &TopicMessage) -> Result<(), Error> {
-        let [json_name, text_name] = match self.printer.names() {
-            Names::Rest => ["payloadJson", "payloadText"],
-            _ => ["payload_json", "payload_text"],
+    fn print_value(&self, stored: &StreamMessage, message: &TopicMessage) -> Result<(), Error> {
+        let [received_name, json_name, text_name] = match self.printer.names() {
+            Names::Rest => ["receivedAt", "payloadJson", "payloadText"],
+            _ => ["received_at", "payload_json", "payload_text"],
         };
         let mut fields = of_message(&api::dynamic(message)?, self.printer.names());
         let text = std::str::from_utf8(&message.payload).ok();
@@ -88,10 +88,13 @@ impl<'a> Export<'a> {
             fields.push((text_name.to_owned(), text.into()));
         }
         // The protobuf mapping would omit the offset 0.
-        let value = Value::Map(vec![
-            ("offset".to_owned(), offset.to_string().into()),
-            ("message".to_owned(), fields),
-        ]);
+        let mut entries: Vec<(String, Value)> =
+            vec![("offset".to_owned(), stored.offset.to_string().into())];
+        if let Some(time) = stored.received_at {
+            entries.push((received_name.to_owned(), time.to_string().into()));
+        }
+        entries.push(("message".to_owned(), fields));
+        let value = Value::Map(entries);
         let Some(json) = json else {
             return Ok(self.printer.line(&value, "")?);
         };

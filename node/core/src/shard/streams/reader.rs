@@ -26,7 +26,7 @@ use crate::{
         spools::{Partition, SpoolId},
         streams::{PositionKey, Stream},
     },
-    time::Moment,
+    time::{Moment, WallTime},
 };
 
 /// A record costs one more unit of a turn for so many bytes.
@@ -212,7 +212,11 @@ impl Output<'_> {
         properties.clear();
         if self.outbound.writer.is_mqtt5() {
             properties.extend_from_slice(record.body.properties);
-            push_number(properties, "ts", record.at.0.max(0).cast_unsigned() / 1_000);
+            let micros = |time: WallTime| time.0.max(0).cast_unsigned() / 1_000;
+            if record.received_at() != record.at {
+                push_number(properties, "received_at", micros(record.received_at()));
+            }
+            push_number(properties, "ts", micros(record.at));
             push_number(properties, "offset", offset);
         }
         let (payload, subscription_id) = (record.body.payload, options.id.map(u32::from));

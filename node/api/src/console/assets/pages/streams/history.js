@@ -167,7 +167,8 @@ async function messages(page, stream, refresh) {
  */
 function findings({ messages, hasOlder, gaps, isReading }, loadOlder) {
   const [first] = messages;
-  const loaded = first ? `That is ${plural(messages.length, "message")} since ${dateTime(first.time)}.` : "Nothing matches there.";
+  const count = plural(messages.length, "message");
+  const loaded = first ? `That is ${count} that arrived since ${dateTime(first.receivedAt)}.` : "Nothing matches there.";
   return [
     hasOlder &&
       finding("warning", "Only the newest part of this range is loaded.", [

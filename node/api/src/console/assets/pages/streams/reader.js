@@ -10,7 +10,7 @@ import { streamPath } from "./model.js";
 /** @typedef {{missed: number, startDropped: boolean, restored: boolean}} Gaps */
 /**
  * @typedef {object} Response
- * @property {{offset?: string, message: import("../topics/message.js").Message}[]} [messages]
+ * @property {{offset?: string, receivedAt?: string, message: import("../topics/message.js").Message}[]} [messages]
  * @property {string} [nextOffset]
  * @property {boolean} [hasMore]
  * @property {string} [missed]
@@ -77,7 +77,8 @@ export class StreamPager {
     this.gaps.missed += Number(missed);
     this.gaps.startDropped ||= startDropped;
     this.gaps.restored ||= restored;
-    return { messages: messages.map(({ offset = "0", message }) => ({ ...message, offset })), nextOffset, hasMore };
+    const rows = messages.map(({ offset = "0", receivedAt, message }) => ({ ...message, offset, receivedAt: receivedAt ?? message.time }));
+    return { messages: rows, nextOffset, hasMore };
   }
 }
 

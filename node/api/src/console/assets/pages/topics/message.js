@@ -22,6 +22,7 @@ import { DEVICE, href } from "../resources/kinds.js";
  * @property {string} [deviceId]
  * @property {string} [clientId]
  * @property {string} [offset] In its stream.
+ * @property {string | undefined} [receivedAt] Differs from the time of a stream's message that comes from a site.
  */
 /** @typedef {{messages?: Message[], nextPageToken?: string}} Messages */
 
@@ -55,9 +56,10 @@ export function showMessage(message) {
  * @param {Message} message
  * @returns {Parameters<typeof facts>[0]}
  */
-export function messageFacts({ qos, time, contentType, userProperties, expiresIn, username, deviceId, clientId, offset }) {
+export function messageFacts({ qos, time, receivedAt, contentType, userProperties, expiresIn, username, deviceId, clientId, offset }) {
   return [
     time !== undefined && ["Time", dateTime(time)],
+    receivedAt !== undefined && receivedAt !== time && ["Received", dateTime(receivedAt)],
     offset !== undefined && ["Offset", offset],
     username !== undefined && ["User", code(username)],
     deviceId !== undefined && ["Device", link(href(DEVICE, deviceId), deviceId)],
