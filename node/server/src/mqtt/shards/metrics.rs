@@ -38,6 +38,7 @@ const DENIED: &str = "mainstay_authorization_denied_total";
 const PACKETS_RECEIVED: &str = "mainstay_packets_received_total";
 const PACKETS_SENT: &str = "mainstay_packets_sent_total";
 const BEYOND_SUBSCRIPTIONS: &str = "mainstay_subscriptions_refused_total";
+const FUTURE_ORIGINS: &str = "mainstay_bridge_future_messages_total";
 const UNREAD: &str = "mainstay_unread_bytes";
 const STREAM_READERS: &str = "mainstay_stream_readers";
 const STREAM_GAPS: &str = "mainstay_stream_gaps_total";
@@ -90,6 +91,11 @@ pub fn describe() {
         BEYOND_SUBSCRIPTIONS,
         Unit::Count,
         "Subscriptions refused because the client reached limits.session_subscriptions or limits.user_subscriptions"
+    );
+    describe_counter!(
+        FUTURE_ORIGINS,
+        Unit::Count,
+        "Messages that a site dated over five minutes ahead, and that got the time of their arrival instead"
     );
     describe_gauge!(
         STREAM_READERS,
@@ -167,6 +173,7 @@ pub(super) struct Meter {
     discarded: [Counter; Discard::REASONS.len()],
     denied: [Counter; 2],
     beyond_subscriptions: Counter,
+    future_origins: Counter,
     rate_limited: [Counter; Scope::ALL.len()],
     packets_received: [Counter; TYPES.len()],
     packets_sent: [Counter; TYPES.len()],
@@ -220,6 +227,7 @@ impl Meter {
             redelivered: zero(counter!(REDELIVERED)),
             stream_gaps: zero(counter!(STREAM_GAPS)),
             beyond_subscriptions: zero(counter!(BEYOND_SUBSCRIPTIONS)),
+            future_origins: zero(counter!(FUTURE_ORIGINS)),
             gauges: [
                 gauge!(INFLIGHT, "direction" => "in"),
                 gauge!(INFLIGHT, "direction" => "out"),
@@ -289,6 +297,7 @@ impl Meter {
             &self.beyond_subscriptions,
             &mut counters.beyond_subscriptions,
         );
+        add(&self.future_origins, &mut counters.future_origins);
         add_all(&self.rate_limited, &mut counters.rate_limited);
         // The index is the type's number, which begins at 1.
         add_all(&self.packets_received, &mut counters.packets_in[1..]);

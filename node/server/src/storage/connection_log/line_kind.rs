@@ -20,6 +20,7 @@ pub enum LineKind {
     PublishDenied,
     /// For a limit.
     PublishRefused,
+    MalformedOrigin,
     WillDropped,
     Throttled,
     Closed(CloseReason),
@@ -62,9 +63,11 @@ impl LineKind {
                 .map(Self::Closed);
         }
         if let Some(rest) = message.strip_prefix(line::MESSAGE_REFUSED) {
-            let is_denied = rest.starts_with(PublishRefusal::NotAuthorized.reason().text);
-            return Some(if is_denied {
+            let has_cause = |why: PublishRefusal| rest.starts_with(why.reason().text);
+            return Some(if has_cause(PublishRefusal::NotAuthorized) {
                 Self::PublishDenied
+            } else if has_cause(PublishRefusal::MalformedOrigin) {
+                Self::MalformedOrigin
             } else {
                 Self::PublishRefused
             });
@@ -196,6 +199,10 @@ mod tests {
                 LineKind::PublishDenied,
             ),
             (refused(why), LineKind::PublishRefused),
+            (
+                refused(PublishRefusal::MalformedOrigin),
+                LineKind::MalformedOrigin,
+            ),
             (EventKind::RetainedFull, LineKind::PublishRefused),
             (
                 EventKind::WillDropped {

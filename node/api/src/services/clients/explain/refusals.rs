@@ -269,6 +269,8 @@ fn refused_packet(
             Finding::new(Severity::Error, "publish_refused", format!("{message} exceeded a limit"))
                 .evidence(reason).topic(&topic).advice("Stay within that limit, or raise it.")
         }
+        LineKind::MalformedOrigin => Finding::new(Severity::Error, "publish_refused", format!("a message to {shown} was refused"))
+            .evidence(reason).topic(&topic).advice("Remove mainstay-origin from the client's CONNECT: it is for the bridge of another Mainstay."),
         LineKind::WillDropped => Finding::new(Severity::Warning, "will_dropped", format!("its will for {shown} was dropped"))
             .evidence(reason).topic(&topic).advice("Give the will a topic and size that the client may publish."),
         LineKind::Throttled => Finding::new(Severity::Warning, "throttled", "it was slowed down by a rate limit")
