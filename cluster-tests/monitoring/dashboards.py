@@ -133,6 +133,11 @@ def clients() -> Dashboard:
                   occurring("mainstay_connections_closed_total", "reason")).no_value("None"),
             graph("Denied publishes and subscriptions", "ops", "For lack of permission",
                   {"{{action}}": f"sum by (action) ({rate('mainstay_authorization_denied_total')})"}),
+        ], [
+            graph("Offline bridges", "none", "Bridges of other brokers that have lost their connection; see `mainstay status`",
+                  {"offline": "max(mainstay_bridges_offline)"}),
+            graph("Messages dated in the future", "mps", "From sites whose clock is over five minutes ahead",
+                  {"messages": f"sum({rate('mainstay_bridge_future_messages_total')})"}),
         ]],
         "Backlogs": [[
             graph("Persistent sessions", "short", "By whether the client is connected",

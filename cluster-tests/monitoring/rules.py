@@ -220,6 +220,12 @@ CLIENTS = [
         "{{ $value | humanizePercentage }} of the logins with the method {{ $labels.method }} fail.",
     ),
     Alert(
+        "MainstayBridgeOffline", "warning", "5m",
+        f"max by ({CLUSTER}) (mainstay_bridges_offline) > 0",
+        "The bridge of another broker is offline",
+        "{{ $value }} bridges have lost their connection to this cluster.",
+    ),
+    Alert(
         "MainstayPublishSlow", "warning", "10m",
         "histogram_quantile(0.99, rate(mainstay_publish_ack_duration_seconds_bucket[5m])) > 1",
         "The 99th percentile from PUBLISH to PUBACK is above 1 s",

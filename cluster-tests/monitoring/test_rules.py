@@ -85,7 +85,7 @@ HEALTHY = {
     'connections_limit{listener="tls"}': 100, 'connections_limit{listener="plain"}': 100,
     LOGINS("ok"): per_minute(60), LOGINS("denied"): 7, DROPPED("queue_full"): 7, DROPPED("spool_full"): 7,
     DISCARDED("session_ended"): 7, "group_backlog_age_seconds": 1, "spool_chunks_missing": 0,
-    'data_group_unavailable{group="1"}': 0, "spools_repartitioning": 0, OVERLOADED: 0,
+    'data_group_unavailable{group="1"}': 0, "spools_repartitioning": 0, OVERLOADED: 0, "bridges_offline": 0,
     **{bucket(bound): per_minute(1000) for bucket in [FSYNC, ACK] for bound in ["0.25", "2.5", "+Inf"]},
     **{series: {"n0": value} for series, value in {AGE: 1, PAUSED: 0, FAILING: 0, BYTES: 100, DROPS: 7, DEAD_LETTERS: 0}.items()},
     integration("backlog_limit_bytes"): {"n0": 1000}, EVICTED: {"n0": 7},
@@ -220,6 +220,11 @@ CASES = {
         Case("half of the logins", {LOGINS("denied"): per_minute(60)}, [{"method": "password"}]),
         Case("one device retries", {LOGINS("ok"): 0, LOGINS("denied"): {"n1": per_minute(30)}}, []),
         Case("a small share", {LOGINS("ok"): per_minute(6000), LOGINS("denied"): per_minute(60)}, []),
+    ],
+    "BridgeOffline": [
+        Case("for six minutes", {"bridges_offline": change(0, 14, 2)}, [{}]),
+        Case("for four minutes", {"bridges_offline": change(0, 16, 1)}, []),
+        Case("reconnected", {"bridges_offline": change(1, 19, 0)}, []),
     ],
     "PublishSlow": [
         Case("5% are slow", {ACK("0.25"): {"n1": per_minute(950)}}, [N1]),

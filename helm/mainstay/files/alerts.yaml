@@ -246,6 +246,15 @@ groups:
       summary: Over 20% of logins fail, and more than one per second
       description: '{{ $value | humanizePercentage }} of the logins with the method {{ $labels.method }} fail.'
       runbook_url: node/docs/operate/runbook.md#mainstayauthfailures
+  - alert: MainstayBridgeOffline
+    expr: max by (job, namespace, service) (mainstay_bridges_offline{job=~"mainstay.*"}) > 0
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: The bridge of another broker is offline
+      description: '{{ $value }} bridges have lost their connection to this cluster.'
+      runbook_url: node/docs/operate/runbook.md#mainstaybridgeoffline
   - alert: MainstayPublishSlow
     expr: histogram_quantile(0.99, rate(mainstay_publish_ack_duration_seconds_bucket{job=~"mainstay.*"}[5m])) > 1
     for: 10m

@@ -7,18 +7,19 @@ use imbl::{OrdMap, OrdSet};
 use crate::{
     ids::SpaceId,
     protocol::topic::TopicName,
-    state::retained::{RetainedLimits, RetainedMessage, SpaceRetained},
+    state::retained::{BridgeStates, RetainedLimits, RetainedMessage, SpaceRetained},
     time::ClusterTime,
 };
 
 /// The retained messages of all spaces; a clone is O(1).
 ///
 /// - A space without a value is not in it.
-/// - `expiring`, `count` and `bytes` are those of what is in it.
+/// - `expiring`, `bridge_states`, `count` and `bytes` are those of what is in it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RetainedStore {
     spaces: OrdMap<SpaceId, SpaceRetained>,
     expiring: OrdSet<(ClusterTime, SpaceId, TopicName)>,
+    bridge_states: BridgeStates,
     count: usize,
     bytes: usize,
 }
@@ -32,6 +33,7 @@ impl RetainedStore {
         value: RetainedMessage,
     ) -> Option<RetainedMessage> {
         let (added, expiry) = (value.bytes(), value.body.expiry());
+        self.bridge_states.update(space, topic, &value.body);
         let values = self.spaces.entry(space).or_default();
         let before = values.set(topic, value);
         if values.is_empty() {
@@ -97,6 +99,10 @@ impl RetainedStore {
     /// The values of one space.
     pub(crate) fn of_space(&self, space: SpaceId) -> SpaceRetained {
         self.spaces.get(&space).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn bridge_states(&self) -> &BridgeStates {
+        &self.bridge_states
     }
 
     /// All values in the order of spaces and topics.

@@ -31,6 +31,7 @@ const DATA_GROUP_BACKLOG: &str = "mainstay_data_group_backlog_bytes";
 const DATA_GROUP_RELAY: &str = "mainstay_data_group_relay_bytes";
 const RETAINED: &str = "mainstay_retained_messages";
 const RETAINED_BYTES: &str = "mainstay_retained_bytes";
+const BRIDGES_OFFLINE: &str = "mainstay_bridges_offline";
 const LEVEL: &str = "mainstay_feature_level";
 const LAST_BACKUP: &str = "mainstay_last_backup_timestamp_seconds";
 const FOLLOWER: &str = "mainstay_backup_follower_timestamp_seconds";
@@ -67,6 +68,11 @@ pub fn describe_metrics() {
         RETAINED_BYTES,
         Unit::Bytes,
         "Size of retained messages and values of permanent topics"
+    );
+    describe_gauge!(
+        BRIDGES_OFFLINE,
+        Unit::Count,
+        "Bridges of other brokers whose retained state is 0; `mainstay status` names them"
     );
     describe_gauge!(
         LEVEL,
@@ -209,6 +215,7 @@ pub(super) fn record(state: &Replica, left: &mut QueueCounters) {
         counter!(LEFT, "reason" => reason).increment(copies);
     }
     gauge!(RETAINED).set(state.retained_count() as f64);
+    gauge!(BRIDGES_OFFLINE).set(state.bridge_states().offline.count(|_| true) as f64);
     gauge!(LEVEL).set(f64::from(state.level().0));
     gauge!(RETAINED_BYTES).set(state.retained_bytes() as f64);
     let follower = state.backup_follower();

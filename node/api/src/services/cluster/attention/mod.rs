@@ -4,6 +4,7 @@
 //! ends with its cause. It reads the node's own state, so it works without a quorum.
 
 mod backlogs;
+mod bridges;
 mod certificates;
 mod clients;
 mod drops;
@@ -77,11 +78,13 @@ pub(super) async fn list(
         );
         items.extend(refusals::items(state, commands, &refused));
         items.extend(streams::items(state, commands, &scope, time));
+        let (of_bridges, unlisted) = bridges::items(state, commands, &scope);
+        items.extend(of_bridges);
         items.extend(files::items(state, &scope));
         items.extend(restore::paused_integrations(state, &scope));
         items.extend(certificates::of_issuers(commands, &scope, now));
         items.sort_by_key(|item| Reverse(item.severity));
-        let total_items = signed(items.len() as u64);
+        let total_items = signed((items.len() + unlisted) as u64);
         let mut listed: HashMap<String, usize> = HashMap::new();
         items.retain(|item| {
             let count = listed.entry(item.kind.clone()).or_default();

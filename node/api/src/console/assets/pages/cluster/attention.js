@@ -67,6 +67,8 @@ const TITLES = {
   group_without_members: "Group without members",
   group_stalled: "Group stalled",
   group_split: "Group split by login",
+  bridge_offline: "Bridge offline",
+  bridge_clock_wrong: "Wrong clock at a site",
   slow_consumer: "Slow consumer",
   queue_full: "Queue full",
   refused_logins: "Refused logins",
@@ -154,9 +156,10 @@ function row(item, withFolder) {
     h("a", { href }, TITLES[kind] ?? "Cluster warning", h("span", { class: "visually-hidden" }, `, ${tone}`)),
     h("span", { class: "muted" }, space || item.node, time && [(space || item.node) && " · ", ago(time)]),
   );
-  // The page of an item in a space has the advice, but cannot tell that a stream is full. The console cannot do what the commands for nodes do.
+  // The page of an item in a space has the advice, except for a full stream or a bridge.
+  // The console cannot do what the commands for nodes do.
   const remedy =
-    (!spaceId || kind === "stream_full") &&
+    (!spaceId || kind === "stream_full" || kind.startsWith("bridge_")) &&
     h("p", { class: "muted" }, withCode(advice), command && href === "#/nodes" && [" ", code(command)]);
   return h(
     "li",
@@ -184,6 +187,9 @@ function causeHref(item) {
   if (groupName) return groupHref({ spaceId, name: groupName, filter: groupFilter });
   if (issuer) return issuerHref(spaceId, issuer);
   if (kind.startsWith("stream_")) return streamsHref(spaceId);
+  if (kind.startsWith("bridge_")) {
+    return withQuery("#/topics", { space: spaceId, tab: "retained", filter: `$SYS/broker/connection/${clientId ?? ""}/state` });
+  }
   if (kind === "refused_logins") {
     const hasDiagnosis = ["user", "device"].includes(principalKind);
     return hasDiagnosis ? loginHref(item, item.spaceKind) : withQuery("#/clients", { tab: "refused", space: spaceId });
