@@ -58,7 +58,9 @@ impl Simulation {
             let text = format!("the clock goes on by {step:?} when {most} ms have passed");
             self.violate("time", &text);
         }
-        self.passed.open = 0;
+        // A step leaves out the time of its own commit, which nodes carry over to the next one.
+        let unused = self.passed.open.saturating_sub(step.as_millis() as u64);
+        self.passed.open = unused.min(self.p.timing.stall_after.as_millis() as u64);
         self.passed.stepped = self.awake();
         self.note_clock(after.unwrap_or_default());
         self.counts.add(match before {
