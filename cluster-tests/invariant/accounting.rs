@@ -24,7 +24,7 @@ use mainstay_core::{
 use crate::{
     client::{Client, ClientNo},
     conn::{ConnNo, PubNo, pub_of},
-    invariant::{Promise, discards::counted},
+    invariant::{Promise, discards::counted, message_expiry::MessageSource},
     node::NodeNo,
     simulation::Simulation,
 };
@@ -142,7 +142,13 @@ impl Simulation {
             );
             return self.violate(Promise::Accounting, &text);
         }
+        let source = if ledger.is_group() {
+            MessageSource::Group
+        } else {
+            MessageSource::Subscription
+        };
         self.check_properties(conn, message, publish);
+        self.check_expiry(conn, message, publish, source);
     }
 
     pub(crate) fn note_delivered(&mut self, no: LedgerNo, message: PubNo) {
@@ -247,7 +253,7 @@ impl Simulation {
     fn excuse_expired_of_ledger(&mut self, no: LedgerNo) {
         let ledger = &self.ledgers[no];
         let owed = ledger.waiting.iter().chain(&ledger.unreadable).copied();
-        let expired: Vec<PubNo> = owed.filter(|one| self.may_have_expired(*one)).collect();
+        let expired: Vec<PubNo> = owed.filter(|one| self.may_be_skipped(*one)).collect();
         for message in expired {
             self.ledgers[no].settle(message);
         }

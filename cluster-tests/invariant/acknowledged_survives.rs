@@ -35,12 +35,12 @@ impl Simulation {
 
     /// A copy above QoS 0 came, no stored value.
     pub(crate) fn check_kept(&mut self, c: ClientNo, no: PubNo, publish: &Publish<'_>) {
-        self.excuse_expired_of_session(c);
+        self.excuse_expired_of_session(c, &[]);
         self.check_not_skipped(c, no);
         let record = &self.pubs[no];
         let (of, is_will) = (record.conn, record.is_will);
         let key = (of, is_will, record.topic.clone(), record.qos.bits());
-        let is_revived = publish.dup && self.may_have_expired(no);
+        let is_revived = publish.dup && self.may_be_skipped(no);
         let Some(kept) = &mut self.clients[c].kept else {
             return;
         };

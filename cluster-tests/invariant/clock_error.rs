@@ -24,8 +24,19 @@ impl Simulation {
         self.now - self.slept
     }
 
-    /// A shard may read the clock now.
+    /// The true time at which [`Self::awake`] first had this value.
+    pub(super) fn earliest_true_time(&self, awake: u64) -> u64 {
+        let before = self.suspensions.iter().filter(|(at, _)| *at < awake);
+        awake + before.map(|(_, span)| span).sum::<u64>()
+    }
+
+    pub(super) fn latest_true_time(&self, awake: u64) -> u64 {
+        self.earliest_true_time(awake + 1) - 1
+    }
+
+    /// A shard may read the clocks now.
     pub(crate) fn note_shard_clock(&mut self, n: NodeNo, shard: usize) {
+        self.note_shard_wall(n, shard);
         let driver = &self.nodes[n].shards[shard];
         if let Some(estimate) = driver.clock.filter(|_| !driver.sockets.is_empty()) {
             self.note_clock(estimate.read(Moment(self.now)));
@@ -49,17 +60,24 @@ impl Simulation {
         }
     }
 
+    /// The least and the greatest difference from real time since a time.
+    fn error_range(&self, since: u64) -> Option<(i64, i64)> {
+        let buckets = self.clock_error.0.iter().rev();
+        buckets
+            .take_while(|(at, ..)| at + BUCKET > since)
+            .map(|(_, least, most)| (*least, *most))
+            .reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
+    }
+
+    /// No node has read less than this since a time.
+    pub(super) fn least_reading(&self, since: u64) -> ClusterTime {
+        let slow = self.error_range(since).map_or(0, |(_, most)| most);
+        ClusterTime(since.saturating_add_signed(-slow))
+    }
+
     /// By how much a span that began at `since` may have lasted too long.
     pub(super) fn late_tolerance(&self, since: u64) -> u64 {
-        let recent = self
-            .clock_error
-            .0
-            .iter()
-            .rev()
-            .take_while(|(at, ..)| at + BUCKET > since);
-        let range = recent
-            .map(|(_, least, most)| (*least, *most))
-            .reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
+        let range = self.error_range(since);
         let spread = range.map_or(0, |(least, most)| most.abs_diff(least));
         if self.p.is_steady() {
             spread.min(STEADY_TOLERANCE)

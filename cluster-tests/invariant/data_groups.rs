@@ -229,7 +229,7 @@ impl Simulation {
         let (truth, groups) = (self.truth(), self.truth().data_groups());
         if let Some(waiting) = truth
             .repartitioning(truth.time().unwrap_or_default())
-            .next()
+            .find(|(spool, _)| self.withheld_in_spool(*spool).is_none())
         {
             return Some(format!("{waiting:?} is not in its layout"));
         }

@@ -15,7 +15,7 @@ mod log;
 mod losses;
 mod members;
 mod memory_is_bounded;
-mod message_expiry;
+pub(crate) mod message_expiry;
 mod negotiated;
 mod nothing_uncounted;
 mod one_owner;
@@ -34,7 +34,9 @@ pub(crate) mod stream_readers;
 pub(crate) mod streams;
 mod suback_is_barrier;
 pub(crate) mod time;
+pub(crate) mod wall_readings;
 mod will_once;
+mod withheld_messages;
 
 /// A promise; printed by its name in the architecture page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -23,7 +23,7 @@ impl Simulation {
         })
     }
 
-    /// A backlog that is not empty, or still holds publishers.
+    /// A backlog that has more than withheld messages, or still holds publishers.
     pub(crate) fn find_backlog(&self) -> Option<String> {
         let truth = self.truth();
         let describe = |spool: SpoolId| {
@@ -35,7 +35,9 @@ impl Simulation {
             (messages > 0 || bytes > 0).then(|| format!("{messages} messages in {bytes} bytes"))
         };
         for (spool, group) in truth.groups().iter() {
-            if let Some(backlog) = describe(spool) {
+            if let Some(backlog) = describe(spool)
+                && self.withheld_in_spool(spool).is_none()
+            {
                 return Some(format!("{group:?} has {backlog}"));
             }
         }
@@ -59,7 +61,14 @@ impl Simulation {
         if let Some(message) = self.waiting_inbound() {
             return Some(format!("the remote of the bridge still has p{message}"));
         }
-        let queued = truth.persistent_sessions().counts().present();
+        let sessions = truth.persistent_sessions();
+        let withheld = sessions
+            .queues_with_messages()
+            .filter_map(|(number, queue)| {
+                self.withheld_in_queue(number)
+                    .map(|_| u64::from(queue.messages))
+            });
+        let queued = sessions.counts().present().saturating_sub(withheld.sum());
         (queued > 0).then(|| format!("{queued} messages are in queues"))
     }
 }

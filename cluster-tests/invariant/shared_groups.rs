@@ -25,7 +25,7 @@ use mainstay_core::{
 
 use crate::{
     conn::{ConnNo, PubNo, pub_of},
-    invariant::Promise,
+    invariant::{Promise, message_expiry::MessageSource},
     simulation::Simulation,
 };
 
@@ -62,8 +62,6 @@ struct Append {
     times: usize,
     /// Of the first one.
     order: u64,
-    /// Of the last one, by [`Simulation::awake`].
-    at: u64,
 }
 
 /// What one connection has to do with groups.
@@ -129,7 +127,12 @@ impl Simulation {
     pub(super) fn follow_append(&mut self, spool: SpoolId, block: &Block) {
         let mut rest = &block.data[..];
         while let Some((record, after)) = SpoolRecord::split(rest) {
-            match SpoolRecord::decode(record).and_then(|record| pub_of(record.body.payload)) {
+            let message =
+                SpoolRecord::decode(record).and_then(|record| pub_of(record.body.payload));
+            if let Some(message) = message {
+                self.pubs[message].appended_at = Some(self.awake());
+            }
+            match message {
                 Some(message) if self.p.tenants.is_some() => self.note_copy(spool, message),
                 Some(message) => self.note_append(message),
                 None => self.violate("codec", "a record that nobody sent"),
@@ -143,6 +146,7 @@ impl Simulation {
         let Some(message) = pub_of(&logged.body.payload) else {
             return;
         };
+        self.pubs[message].appended_at = Some(self.awake());
         if self.p.tenants.is_some() {
             self.note_group_copies(message);
         } else if self.group_of(message).is_some() {
@@ -214,10 +218,10 @@ impl Simulation {
             let text = format!("p{message} is appended, and matches no group");
             return self.violate(Promise::SharedGroups, &text);
         };
-        let (times, order, at) = (0, self.order(), self.awake());
+        let order = self.order();
         let appended = self.groups[group].appended.entry(message);
-        let append = appended.or_insert(Append { times, order, at });
-        (append.times, append.at) = (append.times + 1, at);
+        let append = appended.or_insert(Append { times: 0, order });
+        append.times += 1;
         if append.times == 1 {
             return;
         }
@@ -246,12 +250,12 @@ impl Simulation {
             && !publish.retain
             && (publish.qos == most || publish.qos < most && self.groups[group].had_qos0_member);
         let append = self.groups[group].appended.get(&message).copied();
-        let Some(append) = append.filter(|_| is_member && is_same) else {
+        if append.is_none() || !is_member || !is_same {
             let text = format!(
                 "conn {conn} gets p{message} as {publish:?}: member {is_member}, {append:?}"
             );
             return self.violate(Promise::SharedGroups, &text);
-        };
+        }
         self.counts.add("message of a group");
         if let Some(id) = publish.packet_id {
             let unacked = &mut self.conns[conn].shared.unacked;
@@ -259,7 +263,7 @@ impl Simulation {
         }
         self.check_properties(conn, message, publish);
         self.check_window(conn, publish);
-        self.check_expiry(conn, message, publish, Some(append.at));
+        self.check_expiry(conn, message, publish, MessageSource::Group);
         self.check_publisher(message);
         self.check_repeat(conn, group, message);
         if publish.packet_id.is_some() && self.p.groups.is_some_and(|groups| groups.is_ordered) {
@@ -383,7 +387,9 @@ impl Simulation {
         self.counts
             .add_many("acknowledged for a group", owed.len() as u64);
         let is_lost = |(group, message): &(GroupNo, PubNo)| {
-            !self.groups[*group].acked.contains(message) && !self.may_have_expired(*message)
+            !self.groups[*group].acked.contains(message)
+                && !self.may_have_expired(*message)
+                && !self.is_withheld_from_group(*group, *message)
         };
         let lost: Vec<PubNo> = owed.into_iter().filter(is_lost).map(|(_, no)| no).collect();
         // A spool that holds publishers drops only wills.
@@ -395,6 +401,19 @@ impl Simulation {
             let text = format!("no member acknowledged {lost:?}; {drops} drops were counted");
             self.violate(Promise::SharedGroups, &text);
         }
+    }
+
+    /// Whether a wall clock has withheld a message that is still in the spool, or that has a successor to overtake it.
+    fn is_withheld_from_group(&self, group: GroupNo, message: PubNo) -> bool {
+        let own = &self.groups[group];
+        let order = own.appended.get(&message).map(|append| append.order);
+        let has_successor = || own.appended.values().any(|one| Some(one.order) > order);
+        let spool = own.consumer.as_ref().map(|(spool, _)| *spool);
+        let is_waiting = || {
+            let withheld = spool.and_then(|spool| self.withheld_in_spool(spool));
+            withheld.is_some_and(|messages| messages.contains(&message))
+        };
+        order.is_some() && self.was_withheld(message, |_| true) && (has_successor() || is_waiting())
     }
 
     /// The acknowledged messages and the wills since the oldest of the present memberships began.

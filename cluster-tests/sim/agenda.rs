@@ -55,6 +55,8 @@ pub(crate) enum Ev {
     /// The inbound bridge and its remote do something.
     Bridge,
     Fault,
+    /// All nodes crash or pause.
+    Outage,
     /// The membership takes its next step.
     Members,
     /// Something happens to the members.

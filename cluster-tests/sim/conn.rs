@@ -22,7 +22,8 @@ use crate::{
     agenda::Ev,
     client::{AckHabit, ClientNo, Metadata, Terms},
     invariant::{
-        Promise, session_expiry::Tenure, shared_groups::MemberRecord, stream_readers::Reading,
+        Promise, message_expiry::MessageSource, session_expiry::Tenure,
+        shared_groups::MemberRecord, stream_readers::Reading,
     },
     node::NodeNo,
     simulation::Simulation,
@@ -62,13 +63,22 @@ pub(crate) struct Pub {
     pub(crate) metadata: Metadata,
     /// Its expiry starts no earlier, by [`Simulation::awake`].
     pub(crate) sent_at: u64,
+    /// When a shard last read it from its publisher, by [`Simulation::awake`].
+    pub(crate) read_at: Option<u64>,
     /// The time and the order at which the log first had it.
     pub(crate) logged: Option<(u64, u64)>,
+    /// When it last entered the spool of a group, by [`Simulation::awake`].
+    pub(crate) appended_at: Option<u64>,
     /// By how much later its expiry may start, because the log did not know the time.
     pub(crate) undated: u64,
 }
 
 impl Pub {
+    /// Its expiry interval in milliseconds. An interval of 0 lasts a second.
+    pub(crate) fn lifetime(&self) -> Option<u64> {
+        Some(u64::from(self.metadata.expiry?.max(1)) * 1_000)
+    }
+
     /// Whether spools get it once, and after the earlier messages of its connection. Results of different keys overtake each other.
     pub(crate) fn is_ordered(&self) -> bool {
         !self.is_will && !self.is_resent && !self.is_republished
@@ -533,7 +543,7 @@ impl Simulation {
                 }
                 let topic = self.resolve_topic(conn, publish);
                 self.check_negotiated(conn, message, publish);
-                self.check_expiry(conn, message, publish, None);
+                self.check_expiry(conn, message, publish, MessageSource::Subscription);
                 self.publish_left(conn, message, &topic, publish.retain);
             }
             Packet::Suback(suback) => {
@@ -649,6 +659,10 @@ impl Simulation {
             ShardEvent::AdoptTable(table) => self.nodes[n].shards[shard].level = table.level,
             ShardEvent::Clock(estimate) => {
                 self.nodes[n].shards[shard].clock = Some(*estimate);
+                self.note_shard_clock(n, shard);
+            }
+            ShardEvent::WallClock(clock) => {
+                self.nodes[n].shards[shard].wall_clock = Some(*clock);
                 self.note_shard_clock(n, shard);
             }
             ShardEvent::HandoverEnded { conn: id, session } => {

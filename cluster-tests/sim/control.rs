@@ -2,7 +2,7 @@
 
 use mainstay_core::{
     cluster::{control::Output, lease::LeaseEnd},
-    time::{Moment, WallTime},
+    time::Moment,
 };
 
 use crate::{
@@ -17,8 +17,6 @@ use crate::{
 
 /// Inputs handled in one step at most.
 const INPUTS: u64 = 12;
-/// When the runs begin, in milliseconds since 1970.
-const START: i64 = 1_800_000_000_000;
 /// Inputs that may wait for control: as much as its clients and peers can have under way, and then some.
 pub(crate) const QUEUE: usize = 4_096;
 /// The reply number of commands whose outcome nobody waits for.
@@ -27,6 +25,7 @@ pub(crate) const NO_REPLY: u64 = 1 << 40;
 impl Simulation {
     pub(crate) fn step_control(&mut self, n: NodeNo) {
         let of_day = self.time_of_day(n);
+        self.note_machine_wall(n);
         self.nodes[n].control.handle_wall(of_day);
         let control = &mut self.nodes[n].control;
         control.handle_wall_clock(Moment(self.now), of_day);
@@ -58,12 +57,6 @@ impl Simulation {
         } else {
             self.wake_soon(n, Part::Control);
         }
-    }
-
-    /// The time of day as the node's machine shows it.
-    pub(crate) fn time_of_day(&self, n: NodeNo) -> WallTime {
-        let millis = START + self.now.cast_signed() + self.nodes[n].wrong_by;
-        WallTime(millis * 1_000_000)
     }
 
     fn handle_control(&mut self, n: NodeNo, input: ControlIn) {

@@ -8,10 +8,8 @@ use crate::{
     params::SHARDS,
     simulation::Simulation,
     trace::note,
+    wall_clocks::DAY,
 };
-
-/// A day in milliseconds.
-const DAY: u64 = 24 * 3_600_000;
 
 impl Simulation {
     /// Lets a fault begin, and plans the next.
@@ -226,18 +224,39 @@ impl Simulation {
         }
     }
 
-    /// A machine's time of day jumps, or is set right.
     fn set_some_clock(&mut self) {
-        let n = self.leader_or_any(1, 2);
-        let by = self.rng.within(1, 60 * DAY).cast_signed();
-        let by = *self.rng.pick(&[by, by, -by, 0]);
-        self.counts.add(match by {
-            0 => "fault: time of day set right",
-            ..0 => "fault: time of day jumps back",
-            _ => "fault: time of day jumps forward",
+        if self.p.has_clock_jumps {
+            let n = self.leader_or_any(1, 2);
+            self.jump_wall_clock(n);
+        }
+    }
+
+    /// All nodes crash or pause for longer than most messages last, and the next outage is planned.
+    pub(crate) fn outage(&mut self) {
+        if self.is_healing {
+            return;
+        }
+        let (span, is_crash) = (self.rng.within(2_000, 9_000), self.rng.chance(1, 2));
+        let until = self.now + span;
+        self.counts.add(if is_crash {
+            "fault: outage by crashes"
+        } else {
+            "fault: outage by pauses"
         });
-        note!(self, "n{n}: the time of day is wrong by {by} ms");
-        self.nodes[n].wrong_by = by;
+        note!(self, "all nodes are out until {until}, crashed {is_crash}");
+        for n in 0..self.nodes.len() {
+            let again = until + self.rng.within(0, 500);
+            self.hurt_until[n] = self.hurt_until[n].max(again);
+            if is_crash {
+                self.crash(n, Some(again));
+            } else {
+                self.nodes[n].paused_until = self.nodes[n].paused_until.max(again);
+            }
+        }
+        // The workload keeps its length.
+        self.p.active += span;
+        let next = until + self.rng.within(6_000, 20_000);
+        self.agenda.put(next, Ev::Outage);
     }
 
     /// All machines stand still for weeks, and go on where they were.
@@ -246,6 +265,7 @@ impl Simulation {
         self.counts.add("fault: all machines suspended");
         note!(self, "all machines are suspended for {span} ms");
         self.agenda.delay(span);
+        self.suspensions.push((self.awake(), span));
         self.now += span;
         self.slept += span;
         self.p.active += span;

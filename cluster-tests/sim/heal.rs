@@ -61,6 +61,7 @@ impl Simulation {
         note!(self, "all faults are removed");
         self.is_healing = true;
         self.net.heal();
+        self.heal_wall_clocks();
         self.healing = Healing {
             stage: Stage::Serving,
             since: self.now,

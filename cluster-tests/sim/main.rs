@@ -34,6 +34,7 @@ mod simulation;
 mod streams;
 mod tenants;
 mod trace;
+mod wall_clocks;
 
 use std::process::ExitCode;
 

@@ -238,6 +238,7 @@ impl Simulation {
             return;
         };
         let contents = std::mem::take(&mut self.nodes[n].contents);
+        self.set_wall_clock_at_boot(n);
         let wrong_by = self.nodes[n].wrong_by;
         let life = self.nodes[n].life + 1;
         let window = LeaseEnd::default();

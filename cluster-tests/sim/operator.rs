@@ -9,7 +9,6 @@ use mainstay_core::{
         catalog::{Change, Credential, Edit, Password},
         replica::{Command, Outcome},
     },
-    time::WallTime,
 };
 
 use crate::{
@@ -158,7 +157,7 @@ impl Simulation {
         let n = self.some_expected();
         note!(self, "the operator asks n{n}: {edit:?}");
         let change = Change {
-            at: WallTime(0),
+            at: self.time_of_day(n),
             edit,
             operation: None,
         };

@@ -47,6 +47,10 @@ pub(crate) struct Params {
     pub(crate) members_after: u64,
     /// Whether all machines may be suspended together.
     pub(crate) sleeps: bool,
+    /// Whether wall clocks jump. Otherwise they are exact, and excuse neither a late message nor a lost one.
+    pub(crate) has_clock_jumps: bool,
+    /// Whether all nodes crash or pause together, while messages with an expiry wait.
+    pub(crate) has_outages: bool,
     /// Between two events that change the members, at most; 0: there are none.
     pub(crate) members_every: u64,
     /// Whether the cluster may still be restored from a backup.
@@ -141,6 +145,8 @@ impl Params {
             holds,
             members_after: *rng.pick(&[0, 0, 0, 4_000, 12_000, u64::MAX]),
             sleeps: rng.chance(1, 4),
+            has_clock_jumps: false,
+            has_outages: false,
             members_every: *rng.pick(&[0, 1_500, 3_000, 6_000]),
             restores: rng.chance(1, 3),
             max_voters: *rng.pick(&[3, 3, 5]),
@@ -203,6 +209,10 @@ impl Params {
             if params.data_groups.is_some() && own.chance(1, 6) {
                 params.stall_only_data_groups();
             }
+        }
+        if params.fault_every > 0 {
+            params.has_clock_jumps = own.chance(1, 2);
+            params.has_outages = params.is_finalized && params.mqtt5 && own.chance(1, 2);
         }
         params
     }

@@ -61,6 +61,8 @@ pub(crate) enum Plant {
     DelayedWillTwice,
     /// A queued message is sent although it has expired.
     ExpiredDelivered,
+    /// The time in which the cluster was down does not count towards the expiry of a message.
+    OutageNotCounted,
     /// What a member of a group leaves unacknowledged counts as done.
     DepartedMemberLoses,
     /// A group's progress passes messages that no member has acknowledged.
@@ -120,7 +122,8 @@ pub(crate) enum Plant {
 }
 
 impl Plant {
-    pub(crate) const ALL: [(&'static str, Self); 56] = [
+    pub(crate) const ALL: [(&'static str, Self); 57] = [
+        ("outage-not-counted", Self::OutageNotCounted),
         ("silent-drop", Self::SilentDrop),
         ("group-ends-with-connection", Self::GroupEndsWithConnection),
         ("peer-lag-ignored", Self::PeerLagIgnored),
@@ -229,6 +232,7 @@ impl Plant {
             Self::PassedWhileFetched => Some(Core::PassedWhileFetched),
             Self::WayByTables => Some(Core::WayByTables),
             Self::ExpiredDelivered => Some(Core::ExpiredDelivered),
+            Self::OutageNotCounted => Some(Core::OutageNotCounted),
             Self::DepartedMemberLoses => Some(Core::DepartedMemberLoses),
             Self::ProgressPastUnacked => Some(Core::ProgressPastUnacked),
             Self::RefusedAfterDelivery => Some(Core::RefusedAfterDelivery),

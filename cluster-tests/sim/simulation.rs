@@ -34,7 +34,7 @@ use crate::{
     invariant::{
         accounting::Ledger, clock_error::ClockError, data_groups::GroupHistory,
         integrations::History, last_packets::PromptReconnect, revocation_complete::Revocation,
-        shared_groups::Group, streams::StreamHistory, time::Passed,
+        shared_groups::Group, streams::StreamHistory, time::Passed, wall_readings::WallReadings,
     },
     link::{Stream, StreamNo},
     net::Net,
@@ -101,10 +101,13 @@ pub(crate) struct Simulation {
     pub(crate) closed_since: Vec<Option<u64>>,
     pub(crate) passed: Passed,
     pub(crate) clock_error: ClockError,
+    pub(crate) wall_readings: WallReadings,
     /// The connection with the last claim in the log, by session.
     pub(crate) claimants: BTreeMap<SessionKey, ConnNo>,
     /// How long all machines were suspended together.
     pub(crate) slept: u64,
+    /// When each suspension began, by [`Self::awake`], and its length.
+    pub(crate) suspensions: Vec<(u64, u64)>,
     /// When no node's lease was renewed.
     pub(crate) starvations: Vec<RangeInclusive<u64>>,
     order: u64,
@@ -186,8 +189,10 @@ impl Simulation {
             closed_since: vec![None; p.nodes],
             passed: Passed::default(),
             clock_error: ClockError::default(),
+            wall_readings: WallReadings::default(),
             claimants: BTreeMap::new(),
             slept: 0,
+            suspensions: Vec::new(),
             starvations: Vec::new(),
             order: 0,
             is_healing: false,
@@ -248,6 +253,11 @@ impl Simulation {
         if self.p.data_groups.is_some() {
             self.start_group_operator();
         }
+        if self.p.has_outages {
+            self.counts.add("run with outages");
+            let first = self.rng.within(4_000, 8_000);
+            self.agenda.put(first, Ev::Outage);
+        }
         if self.p.nodes == 5 {
             self.counts.add("run with five nodes");
         }
@@ -274,6 +284,7 @@ impl Simulation {
             Ev::Admin => self.admin_turn(),
             Ev::StreamAdmin => self.stream_admin_turn(),
             Ev::Fault => self.fault(),
+            Ev::Outage => self.outage(),
             Ev::Members => self.step_membership(),
             Ev::MemberEvent => self.member_event(),
             Ev::EndDrain(n, life) => {

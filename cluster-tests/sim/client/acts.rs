@@ -62,7 +62,9 @@ impl Simulation {
             unknown_outcomes: 0,
             metadata,
             sent_at: self.awake(),
+            read_at: None,
             logged: None,
+            appended_at: None,
             undated: 0,
         });
         self.pubs.len() - 1

@@ -36,6 +36,10 @@ pub(crate) struct Kept {
     pub(crate) order: BTreeMap<(ConnNo, bool, Rc<str>, u8), PubNo>,
     /// Messages that were acknowledged to their publisher and must still come.
     pub(crate) owed: BTreeSet<PubNo>,
+    /// The order at which the log had the newest message that has left for it.
+    pub(crate) newest_sent: u64,
+    /// Messages with an expiry that have left for it, and so may be repeated after that.
+    pub(crate) sent_with_expiry: BTreeSet<PubNo>,
     /// Its own PUBLISHes of QoS 2 without PUBREC.
     pub(super) unanswered: BTreeMap<u16, (Version, Vec<u8>)>,
 }

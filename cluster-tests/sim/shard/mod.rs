@@ -20,11 +20,11 @@ use mainstay_core::{
     },
     shard::{Origin, Shard, Submission},
     state::replica::FeatureLevel,
-    time::{ClockEstimate, Moment, WallTime},
+    time::{ClockEstimate, Moment, WallClock, WallTime},
 };
 
 use crate::{
-    conn::{ConnNo, PubNo, pub_of},
+    conn::{ConnNo, Pub, PubNo, pub_of},
     node::{NodeNo, Part},
     plant::Plant,
     simulation::Simulation,
@@ -110,6 +110,7 @@ pub(crate) struct ShardDriver {
     /// What control last told the shard.
     pub(crate) level: FeatureLevel,
     pub(crate) clock: Option<ClockEstimate>,
+    pub(crate) wall_clock: Option<WallClock>,
 }
 
 impl ShardDriver {
@@ -129,6 +130,7 @@ impl ShardDriver {
             outbox_since: 0,
             level: FeatureLevel::FIRST,
             clock: None,
+            wall_clock: None,
         }
     }
 
@@ -319,11 +321,18 @@ impl Simulation {
             let Some(slot) = driver.ready.pop_front() else {
                 break;
             };
-            Self::read(driver, slot, (now, awake), self.p.limits.read_budget);
+            let budget = self.p.limits.read_budget;
+            Self::read(driver, &mut self.pubs, slot, (now, awake), budget);
         }
     }
 
-    fn read(driver: &mut ShardDriver, slot: u32, (now, awake): (Moment, u64), budget: usize) {
+    fn read(
+        driver: &mut ShardDriver,
+        pubs: &mut [Pub],
+        slot: u32,
+        (now, awake): (Moment, u64),
+        budget: usize,
+    ) {
         let Some(socket) = driver.sockets.get_mut(&slot) else {
             return;
         };
@@ -337,13 +346,17 @@ impl Simulation {
         let some = socket.rest.len().min(budget);
         let used = driver.core.handle_input(now, slot, &socket.rest[..some]);
         let read = (used, driver.core.has_read_ahead(slot));
-        socket.consume(read, |message| _ = driver.seen.insert(message, awake));
+        let mut note_read = |message: PubNo| {
+            driver.seen.insert(message, awake);
+            pubs[message].read_at = Some(awake);
+        };
+        socket.consume(read, &mut note_read);
         let is_stuck = used == 0 && some < budget;
         if used == 0 && some == budget && driver.core.wants_input(slot) {
             // One packet above the budget: all that is there.
             let used = driver.core.handle_input(now, slot, &socket.rest);
             let read = (used, driver.core.has_read_ahead(slot));
-            socket.consume(read, |message| _ = driver.seen.insert(message, awake));
+            socket.consume(read, &mut note_read);
             match used {
                 0 => driver.core.handle_input_drained(now, slot),
                 _ => driver.list(slot),
