@@ -100,7 +100,7 @@ impl Simulation {
         }
     }
 
-    fn delivered_by_log(&mut self, message: PubNo, version: u64) {
+    pub(super) fn delivered_by_log(&mut self, message: PubNo, version: u64) {
         self.pubs[message].version.get_or_insert(version);
         self.pubs[message].fired += 1;
         self.check_once(message);

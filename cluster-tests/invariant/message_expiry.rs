@@ -12,7 +12,7 @@ use mainstay_core::protocol::codec::{PropertyId, Publish, QoS};
 
 use crate::{
     client::{ClientNo, LONG},
-    conn::{Conn, ConnNo, PubNo},
+    conn::{Conn, ConnNo, PubNo, pub_of},
     invariant::{Promise, clock_error::STEADY_TOLERANCE},
     node::NodeNo,
     simulation::Simulation,
@@ -35,6 +35,17 @@ impl Simulation {
         if self.pubs[message].logged.is_none() {
             self.pubs[message].logged = Some((self.awake(), self.order()));
         }
+    }
+
+    /// The log has a message that expired while its publisher was held. It reaches no subscriber, and removes a retained value.
+    pub(super) fn follow_history(&mut self, payload: &[u8], version: u64) {
+        let Some(message) = pub_of(payload).filter(|no| self.may_have_expired(*no)) else {
+            let text = format!("p{:?} is only history, and has time left", pub_of(payload));
+            return self.violate(Promise::MessageExpiry, &text);
+        };
+        self.counts
+            .add("message expired while its publisher was held");
+        self.delivered_by_log(message, version);
     }
 
     /// A PUBLISH leaves a node.

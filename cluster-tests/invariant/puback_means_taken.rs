@@ -22,7 +22,8 @@ impl Simulation {
                     .seen
                     .contains_key(&message);
             let lives = self.holds_session(conn);
-            if lives && !has_seen {
+            // A message may expire while its publisher is held, or in a link.
+            if lives && !has_seen && !self.may_have_expired(message) {
                 let text = format!(
                     "p{message} on {} of conn {publisher} is acknowledged, and conn {conn} on n{} has not taken it",
                     self.pubs[message].topic, place.0

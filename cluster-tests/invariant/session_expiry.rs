@@ -71,7 +71,9 @@ impl Simulation {
 
     /// An entry was committed. The effects of each command precede its answer.
     pub(crate) fn follow_sessions(&mut self, entry: Option<&Entry>, effects: &[Effect]) {
+        let mut effect_count = 0;
         for effects in effects.split_inclusive(|effect| matches!(effect, Effect::Answer { .. })) {
+            effect_count += effects.len() as u64;
             let mut is_undated = false;
             if let (
                 Some(Entry::Batch {
@@ -107,6 +109,10 @@ impl Simulation {
                         if !partition.spool.is_of_integration() =>
                     {
                         self.follow_append(partition.spool, block)
+                    }
+                    Command::Publish(message) if message.body.is_history() => {
+                        let version = (position.index().0 << 16) | (effect_count - 1);
+                        self.follow_history(&message.body.payload, version)
                     }
                     Command::Publish(message) if message.spooled_at.is_some() => {
                         self.follow_spooled(message)
