@@ -16,6 +16,7 @@ use mainstay_core::{
     },
     ids::{Incarnation, Index, NodeSlot, ShardId},
     shard::{Origin, OutgoingBatch},
+    time::Moment,
 };
 
 pub(crate) use stream::{Stream, StreamNo};
@@ -130,6 +131,7 @@ impl Simulation {
     ) {
         match self.nodes[n].links.get_mut(&of) {
             Some(end) if end.life == life => {
+                end.link.set_time(Moment(self.now));
                 end.link.push(outgoing.batch, &outgoing.taken);
                 self.wake_soon(n, Part::Links(of.shard));
             }
@@ -169,6 +171,7 @@ impl Simulation {
             if is_held {
                 return self.wake(n, Part::Links(of.shard), self.now + HELD_PAUSE);
             }
+            end.link.set_time(Moment(self.now));
             // The real driver delays an ack without content until its next heartbeat; here it leaves at once.
             let frame = end.link.poll_frame().or_else(|| {
                 end.link.force_ack();
