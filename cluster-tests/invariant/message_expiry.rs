@@ -8,7 +8,14 @@
 
 use std::collections::BTreeSet;
 
-use mainstay_core::protocol::codec::{PropertyId, Publish, QoS};
+use mainstay_core::{
+    forwarding::Message,
+    protocol::{
+        body::Remaining,
+        codec::{PropertyId, Publish, QoS},
+    },
+    time::MessageTime,
+};
 
 use crate::{
     client::{ClientNo, LONG},
@@ -139,9 +146,43 @@ impl Simulation {
         ))
     }
 
+    /// A bridge or a republishing integration is about to pass messages on, each with the interval that the core gives it.
+    pub(crate) fn check_forwarded_expiry(
+        &mut self,
+        n: NodeNo,
+        messages: &[Message],
+        time: MessageTime,
+    ) {
+        for message in messages {
+            let record = message.record();
+            let (Some(no), Remaining::Seconds(told)) = (
+                pub_of(record.body.payload),
+                message.remaining(&record, time),
+            ) else {
+                continue;
+            };
+            let Some(latest) = self.true_deadline(no, None, |judge| judge == n) else {
+                continue;
+            };
+            // Any rest of the last second counts as a whole one.
+            let least = if told > 1 {
+                u64::from(told) * 1_000 - ROUNDING
+            } else {
+                0
+            };
+            if self.now + least > latest {
+                let text = format!(
+                    "n{n} forwards p{no} with {told} s, and it expires by {latest}; {time:?}"
+                );
+                return self.violate(Promise::MessageExpiry, &text);
+            }
+            self.counts.add("message with an expiry forwarded");
+        }
+    }
+
     /// The true time after which none of these nodes may begin a delivery. The interval starts when a shard reads the message, or
     /// the log publishes a will; `seen` starts it later. `None` without an expiry, or if the run began below feature level 11.
-    pub(super) fn true_deadline(
+    fn true_deadline(
         &self,
         message: PubNo,
         seen: Option<u64>,

@@ -12,7 +12,7 @@ use mainstay_core::{
         replica::Command,
         spools::{Chunk, PartitionId},
     },
-    time::Moment,
+    time::{MessageTime, Moment},
 };
 
 use crate::{
@@ -313,6 +313,7 @@ impl Simulation {
     ) {
         let (now, wall) = (Moment(self.now), self.time_of_day(n));
         driver.due = Some(0);
+        driver.core.set_message_time(self.forwarder_time(n));
         let integration = Arc::clone(driver.core.integration());
         let offsets: Vec<u64> = request.messages.iter().map(|one| one.offset()).collect();
         driver
@@ -334,8 +335,13 @@ impl Simulation {
         let (now, process) = (Moment(self.now), (n, self.nodes[n].life));
         let has_lease = self.is_open(n);
         driver.core.set_wall_clock(self.time_of_day(n));
+        let time = self.forwarder_time(n);
+        driver.core.set_message_time(time);
         while has_lease && let Some(request) = driver.core.poll_request(now) {
             self.check_lease(n, "a request to a target");
+            if driver.core.integration().settings.target.has_subscribers() && !self.is_healing {
+                self.check_forwarded_expiry(n, &request.messages, time);
+            }
             let number = self.nodes[n].forwarders.next_number();
             let size = driver.core.integration().settings.batch_size;
             let batch = self
@@ -374,6 +380,18 @@ impl Simulation {
             let text = format!("the forwarder of {partition:?} is idle, and due at {due}");
             self.violate("forwarder", &text);
         }
+    }
+
+    /// The wall clock is unknown while all heals. That releases the withheld messages, so the invariants of integrations need no
+    /// exception for them: the simulated targets take an expired message as history.
+    fn forwarder_time(&mut self, n: NodeNo) -> MessageTime {
+        self.note_machine_wall(n);
+        let estimate = self.nodes[n].shards.first().and_then(|shard| shard.clock);
+        let (estimate, now) = (estimate.unwrap_or_default(), Moment(self.now));
+        if self.is_healing {
+            return estimate.read(now).into();
+        }
+        estimate.message_time(now, self.time_of_day(n))
     }
 
     fn propose_report(&mut self, n: NodeNo, number: u64, command: Command) {
