@@ -67,11 +67,12 @@ impl Context<'_> {
         self.state.node(self.config.node)?.incarnation
     }
 
-    /// The wall clock, if presence or integrations need it for this session.
+    /// The wall clock, if presence, integrations or a will's expiry need it for this session.
     pub(super) fn event_time(&self, key: &SessionKey) -> Option<WallTime> {
         let has_presence =
             key.principal.actor.device().is_some() && self.state.level() >= FeatureLevel::MQTT5;
-        (has_presence || self.has_integration(key)).then(|| self.wall_clock.read(self.now))
+        (has_presence || self.has_integration(key) || self.state.has_expiring_will(key))
+            .then(|| self.wall_clock.read(self.now))
     }
 
     /// The wall clock, if a release has to carry it with its cause. The cause decides whether a member's groups outlast it.

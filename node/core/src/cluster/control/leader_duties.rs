@@ -192,7 +192,12 @@ impl LeaderDuties {
         if self.proposed.insert(duty) {
             let dates_presence =
                 matches!(duty, Duty::Sweep(_)) && context.state.level() >= FeatureLevel::MQTT5;
-            if dates_presence || may_publish && !context.state.integrations().routes().is_empty() {
+            // A delayed will may have an expiry, which counts from now.
+            let dates_wills = may_publish && context.state.has_delayed_wills_to_date();
+            if dates_presence
+                || dates_wills
+                || may_publish && !context.state.integrations().routes().is_empty()
+            {
                 let clock = Command::SetWallClock(context.wall_clock.read(context.now));
                 context.propose_required(Lane::Liveness, clock, ReplyTarget::Nobody)?;
             }
