@@ -259,6 +259,30 @@ impl Batch {
         pieces
     }
 
+    /// The batch after its messages have waited so long; `None` if none of them expires. An expired message leaves only a marker for
+    /// its token. Markers go last, so that the batch does not grow by repeated topics.
+    #[cold]
+    pub(super) fn aged(&self, seconds: u32) -> Option<Self> {
+        let messages = || self.iter().map_while(Result::ok);
+        messages().find(|message| message.body.expiry.is_some())?;
+        let (mut aged, mut markers) = (Self::default(), Vec::new());
+        for mut message in messages() {
+            let left = message.body.expiry.map(|left| left.saturating_sub(seconds));
+            if left == Some(0) {
+                markers.extend(
+                    message
+                        .token
+                        .map(|token| Message::marker(message.space, token)),
+                );
+            } else {
+                message.body.expiry = left;
+                aged.push(&message);
+            }
+        }
+        markers.iter().for_each(|marker| aged.push(marker));
+        Some(aged)
+    }
+
     /// Empties it and keeps its memory.
     pub(crate) fn clear(&mut self) {
         self.bytes.clear();
@@ -452,6 +476,28 @@ mod tests {
         // Nothing says which space the second message is of.
         let second = two.as_bytes()[one..].to_vec();
         assert!(Batch::from_bytes(second, 1).iter().next().unwrap().is_err());
+    }
+
+    #[test]
+    fn waiting_shortens_an_expiry_and_leaves_a_marker_of_an_expired_message() {
+        let one = batch(&[0]);
+        assert_eq!(one.aged(5), None);
+        let plain = one.iter().next().unwrap().unwrap();
+        let expiring = |seconds| Message {
+            body: BodyRef {
+                expiry: Some(seconds),
+                ..plain.body
+            },
+            ..plain
+        };
+        let mut waiting = Batch::default();
+        for message in [expiring(5), plain, expiring(8)] {
+            waiting.push(&message);
+        }
+        let aged = waiting.aged(5).unwrap();
+        let marker = Message::marker(plain.space, ConfirmationToken(0));
+        let read: Vec<_> = aged.iter().map(Result::unwrap).collect();
+        assert_eq!(read, [plain, expiring(3), marker]);
     }
 
     #[test]

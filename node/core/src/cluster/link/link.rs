@@ -1,15 +1,16 @@
 //! The ordered stream of messages between a shard of this node and one of another node.
 //!
 //! `Links` of the node's `cluster::links::carrier` owns a [`Link`] for each peer, and sends and receives its frames over TLS. If the connection
-//! breaks, the next one goes on where the last one stopped. A link must not drop anything: its owner checks
+//! breaks, the next one goes on where the last one stopped. A link drops only expired messages: its owner checks
 //! [`Link::is_full`] before it adds messages.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use crate::{
     cluster::link::{Batch, ConfirmationToken, LinkFrame},
     ids::{Incarnation, Index},
     limits::{FRAME_BYTES, LINK_QUEUE_BYTES, LINK_WINDOW_BYTES, LINK_WINDOW_FRAMES},
+    time::Moment,
 };
 
 /// One end of a link between an incarnation of this node and one of a peer. Both ends are alike.
@@ -41,15 +42,31 @@ pub struct Link {
     must_send: bool,
     /// Received frames that are not acknowledged. The next frame with content does that.
     unacked_frames: usize,
+    /// See [`Self::set_time`].
+    now: Moment,
 }
 
 #[derive(Clone, Debug)]
 struct Content {
     batch: Arc<Batch>,
     taken: Arc<[ConfirmationToken]>,
+    /// When the expiry intervals in the batch were right.
+    since: Moment,
 }
 
 impl Content {
+    /// Subtracts the whole seconds that the messages have waited from their expiry.
+    #[inline]
+    fn age(&mut self, now: Moment) {
+        let seconds = now.since(self.since).as_secs();
+        if seconds > 0 {
+            self.since = self.since + Duration::from_secs(seconds);
+            if let Some(aged) = self.batch.aged(u32::try_from(seconds).unwrap_or(u32::MAX)) {
+                self.batch = Arc::new(aged);
+            }
+        }
+    }
+
     fn bytes(&self) -> usize {
         self.batch.as_bytes().len() + TOKEN_BYTES * self.taken.len()
     }
@@ -128,7 +145,14 @@ impl Link {
             peer_report: Index(0),
             must_send: false,
             unacked_frames: 0,
+            now: Moment::default(),
         }
+    }
+
+    /// To be called before [`Self::push`] and [`Self::poll_frame`], so that the time in which a message waits here counts towards its
+    /// expiry.
+    pub fn set_time(&mut self, now: Moment) {
+        self.now = now;
     }
 
     /// Adds messages, and the tokens of received messages that all sessions here have taken.
@@ -218,16 +242,21 @@ impl Link {
         if self.sent == self.window.len() {
             self.fill_window();
         }
-        let (sequence, content) = match self.window.get(self.sent) {
+        let is_ack_due = self.is_ack_due();
+        let (sequence, content) = match self.window.get_mut(self.sent) {
             Some(content) => {
+                self.window_bytes -= content.bytes();
+                content.age(self.now);
+                self.window_bytes += content.bytes();
                 self.sent += 1;
                 (self.acked + self.sent as u64, content.clone())
             }
-            None if self.is_ack_due() => (
+            None if is_ack_due => (
                 0,
                 Content {
                     batch: Arc::default(),
                     taken: Arc::default(),
+                    since: self.now,
                 },
             ),
             None => return None,
@@ -297,6 +326,7 @@ impl Link {
         let content = Content {
             batch: Arc::new(batch),
             taken: taken.into(),
+            since: self.now,
         };
         self.queued_bytes += content.bytes();
         self.queue.push_back(content);
@@ -325,6 +355,7 @@ impl Link {
             return;
         };
         self.queued_bytes -= content.bytes();
+        content.age(self.now);
         let fits = |total: usize, next: &Content| total + next.bytes() <= FRAME_BYTES;
         if self
             .queue
@@ -334,15 +365,19 @@ impl Link {
             let mut batch = Arc::unwrap_or_clone(content.batch);
             let mut taken = content.taken.to_vec();
             let mut total = batch.as_bytes().len() + TOKEN_BYTES * taken.len();
-            while let Some(next) = self.queue.pop_front_if(|next| fits(total, next)) {
+            let mut since = content.since;
+            while let Some(mut next) = self.queue.pop_front_if(|next| fits(total, next)) {
                 total += next.bytes();
                 self.queued_bytes -= next.bytes();
+                next.age(self.now);
+                since = since.max(next.since);
                 batch.append(&next.batch);
                 taken.extend_from_slice(&next.taken);
             }
             content = Content {
                 batch: Arc::new(batch),
                 taken: taken.into(),
+                since,
             };
         }
         self.window_bytes += content.bytes();

@@ -7,7 +7,10 @@ use mio::{Interest, Registry, Token, event::Event, net::TcpStream};
 use tokio::sync::oneshot;
 
 use super::shard_interface::{EndedStream, StreamEnd};
-use crate::cluster::transport::{Frames, StreamError};
+use crate::{
+    cluster::transport::{Frames, StreamError},
+    runtime::tasks::clock,
+};
 
 /// The peer's sign of life may be missed so often before the stream is given up: with the pause between them below a
 /// fence of 3 s.
@@ -94,6 +97,7 @@ impl LinkSocket {
                 if !link.has_frame() || !may_send() {
                     break;
                 }
+                link.set_time(clock::now());
                 let Some(frame) = link.poll_frame() else {
                     break;
                 };

@@ -199,6 +199,7 @@ impl Links {
             (carried.peer.slot, carried.peer.incarnation) == to && carried.number == self.shard
         };
         if let Some(carried) = self.links.iter_mut().find(is_it) {
+            carried.link.set_time(clock::now());
             carried.link.push(batch.batch, &batch.taken);
         }
     }
