@@ -23,7 +23,9 @@ use crate::{
     state::{
         catalog::TopicForm,
         injected_bug::InjectedBug,
-        persistent_sessions::{Backlog, Content, QueueEntry, SessionFilters, WINDOW},
+        persistent_sessions::{
+            Backlog, Content, QueueEntry, SessionFilters, UNKNOWN_POSITION, WINDOW,
+        },
         replica::SessionUpdate,
     },
     time::{ClusterTime, MessageTime, Moment},
@@ -31,7 +33,7 @@ use crate::{
 
 /// The highest packet identifier of the queue in a connection with groups, so that a late acknowledgement of a group's message
 /// cannot count for a queued one. It is above the largest window. It also leaves a gap below [`super::unacked::FIRST_GROUP_ID`], since
-/// after a takeover the whole window counts as sent and keeps its identifiers.
+/// after a node's failure the whole window counts as sent and keeps its identifiers.
 const LAST_ID_BESIDE_GROUPS: u16 = 24_576;
 
 /// How much of the queue one connection has sent, and what was acknowledged.
@@ -71,6 +73,8 @@ pub(crate) struct QueueDelivery {
     next: u64,
     /// Below this position, an earlier connection may have sent the messages.
     sent_before: u64,
+    /// See [`Backlog::begun`].
+    begun_before: u64,
     /// Below this position, the messages were queued before this connection came.
     queued_before: u64,
     sent: SentWindow,
@@ -137,6 +141,7 @@ impl QueueDelivery {
             came_to_full: backlog.is_full,
             next: backlog.first,
             sent_before: backlog.sent,
+            begun_before: backlog.begun,
             queued_before: backlog.next,
             sent: SentWindow::default(),
             consume_requested: backlog.first,
@@ -157,10 +162,23 @@ impl QueueDelivery {
         }
     }
 
-    /// Below this position messages were sent, by this connection or an earlier one.
+    /// This connection has sent nothing from this position on.
     pub(crate) fn sent_below(&self) -> u64 {
         let passed = self.suspension.as_ref().map_or(0, |one| one.passed_below);
-        self.next.max(self.sent_before).max(passed)
+        self.next.max(passed)
+    }
+
+    /// The position for the release of the session. The messages below it no longer expire, so none of them may be unsent.
+    pub(crate) fn reported_position(&self) -> u64 {
+        match self.sent.has_withheld() || self.sent_below() > self.next {
+            true => UNKNOWN_POSITION,
+            false => self.next,
+        }
+    }
+
+    /// Takes what the former owner has reported as sent. Nothing was sent during the handover.
+    pub(crate) fn handle_handover_ended(&mut self, backlog: &Backlog) {
+        (self.sent_before, self.begun_before) = (backlog.sent, backlog.begun);
     }
 
     /// How many messages the client has not acknowledged.
@@ -511,9 +529,9 @@ impl QueueDelivery {
                 };
                 let dup = position < sent_before;
                 let access = access(entry.form, content.topic.as_str());
-                // Expiry does not apply once delivery may have begun [MQTT-4.3.3-7].
+                // Expiry does not apply once delivery is known to have begun [MQTT-4.3.3-7].
                 if let Some(expiry) = content.body.expiry()
-                    && !dup
+                    && position >= self.begun_before
                     && expiry.is_over(time)
                     && !planted.has(SessionBug::ExpiredDelivered)
                 {
@@ -523,7 +541,7 @@ impl QueueDelivery {
                         break;
                     }
                     pumped.skipped.expired += 1;
-                    DeliveryStep::Nothing
+                    self.skip((position, entry.qos), &mut pumped)
                 } else if access != ReadAccess::Allowed {
                     let message = (position, entry.qos);
                     match self.pass_unreadable(access, &backlog, message, time.cluster, &mut pumped)
@@ -615,13 +633,18 @@ impl QueueDelivery {
             }
         }
         pumped.skipped.unreadable += 1;
+        Some(self.skip((position, qos), pumped))
+    }
+
+    /// Ends the delivery of a message that this connection does not send.
+    fn skip(&mut self, (position, qos): (u64, QoS), pumped: &mut SentCounts) -> DeliveryStep {
         // The client may hold the identifier of a QoS 2 message, which only a PUBREL frees.
         if position < self.sent_before && qos == QoS::ExactlyOnce {
             self.received.push(position);
             pumped.taken_up += 1;
-            return Some(DeliveryStep::Log);
+            return DeliveryStep::Log;
         }
-        Some(DeliveryStep::Nothing)
+        DeliveryStep::Nothing
     }
 
     /// Goes back to the first withheld message, if those have to be checked again. Returns `false` while that waits for the

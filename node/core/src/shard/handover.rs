@@ -179,7 +179,8 @@ impl Shard {
         }
         // Its first monitoring message has waited for the last one of its predecessor.
         let is_announced = connection.is_accepted() && is_device(connection);
-        if let Some(session) = session.filter(|_| connection.persistent.is_some()) {
+        if let Some((session, persistent)) = session.zip(connection.persistent.as_mut()) {
+            persistent.handle_handover_ended(&session.backlog);
             self.inherit_subscriptions(now, conn.slot, *session);
         }
         if is_announced {

@@ -176,7 +176,7 @@ impl Shard {
             });
         let mut sent = 0;
         if let Some(persistent) = &mut connection.persistent {
-            sent = persistent.sent_below();
+            sent = persistent.reported_position();
             // The client's last bytes may have had acknowledgements.
             while let Some(update) = persistent.poll_last_update() {
                 self.outbox.push_session_update(epoch, update);

@@ -206,6 +206,11 @@ impl Replica {
                     !is_of_0_6 || self.level >= FeatureLevel::RELEASE_0_6,
                     "a delivery state needs its feature level",
                 )?;
+                check(
+                    !matches!(record, persistent_sessions::Record::Unreported(..))
+                        || self.level >= FeatureLevel::RELEASE_0_7,
+                    "unreported positions need their feature level",
+                )?;
                 self.persistent_sessions.restore(messages, record)?
             }
             Record::DelayedWill(number, will) => {
