@@ -750,6 +750,21 @@ fn integration_edits() -> Cases<IntegrationEdit> {
                 rows: 1,
             }
         }),
+        ("count expired messages", |c| {
+            IntegrationEdit::CountExpired {
+                id: id("hown"),
+                messages: 1,
+                partition: c.partition(c.backlog()),
+                unsent: first_record(c.partition(c.backlog())),
+                replayed: None,
+            }
+        }),
+        ("set the response to origins", |_| {
+            IntegrationEdit::SetOrigins {
+                id: id("hown"),
+                origins: crate::state::integrations::RemoteOrigins::Unsupported,
+            }
+        }),
         ("set a connection", |_| {
             IntegrationEdit::SetConnection(stream_connection("folder", "db"))
         }),
