@@ -7,7 +7,7 @@ use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 use mainstay_core::{
     state::{
         groups::Group,
-        integrations::{Integration, IntegrationStatus},
+        integrations::{Integration, IntegrationStatus, RemoteOrigins},
         replica::{Forecast, Replica},
         spools::SpoolId,
         stalls::{StallCause, Stalls},
@@ -125,6 +125,7 @@ pub(super) fn report(
         for found in stalled
             .into_iter()
             .chain(backlogs.dead_letters(integration, status))
+            .chain(backlogs.origins(integration))
         {
             let integration_id = integration.id.to_string();
             items.push((
@@ -267,6 +268,37 @@ impl Backlogs<'_> {
         Some(AttentionItem {
             command: self.commands.integration("dead-letters list", integration),
             ..item::new(severity, "dead_letters", &description, advice)
+        })
+    }
+
+    /// What the last login of a bridge to another Mainstay has found.
+    fn origins(self, integration: &Integration) -> Option<AttentionItem> {
+        let (kind, what, advice) = match self.state.integrations().origins(integration.spool)? {
+            RemoteOrigins::Unsupported
+            | RemoteOrigins::Accepted {
+                clock_difference: 0,
+            } => return None,
+            RemoteOrigins::Denied { state_topic } => (
+                "bridge_origins_denied",
+                format!(
+                    "loses the times and event IDs of its messages, since it may not publish {}",
+                    quoted(state_topic)
+                ),
+                "give it a user at the other broker that may publish that topic",
+            ),
+            RemoteOrigins::Accepted { clock_difference } => (
+                "bridge_clock_differs",
+                format!(
+                    "found the other broker's clock {} s off at its last login",
+                    clock_difference.unsigned_abs()
+                ),
+                "synchronize the clocks, then pause and resume it",
+            ),
+        };
+        let description = format!("{} {what}", self.name(integration));
+        Some(AttentionItem {
+            command: self.commands.integration("status", integration),
+            ..item::new(Severity::Warning, kind, &description, advice)
         })
     }
 
