@@ -67,7 +67,7 @@ pub struct Assignment {
     /// See [`share`].
     pub share: usize,
     pub switch: SwitchRole,
-    /// The integration has a running replay, and this forwarder's node reads its batches.
+    /// The integration has a running replay or retained messages to copy, and this forwarder's node proposes the steps.
     pub feeds_replay: bool,
     /// Its backlog may have messages of a replay. Looking for them costs a little for each message.
     pub counts_replays: bool,

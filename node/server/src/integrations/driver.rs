@@ -24,6 +24,7 @@ use crate::{
         connection::{Sent, TargetConnection},
         inbound::command_of,
         replay,
+        replay, retained,
         secret_watch::{ResolvedTarget, SecretWatch},
     },
     mqtt::shards::Publisher,
@@ -133,6 +134,10 @@ impl Driver {
         }
         if let Some(connection) = self.connection.as_ref().filter(|_| is_serving) {
             while let Some(request) = self.forwarder.poll_request(now) {
+                let (control, forwarder) = (&self.node.control, &mut self.forwarder);
+                let Some(request) = retained::discard_outdated(control, forwarder, request) else {
+                    continue;
+                };
                 let sent = connection.send(request);
                 self.requests += 1;
                 self.running.push(Box::pin(async move {

@@ -10,6 +10,7 @@ mod inbound_letters;
 
 mod inbound;
 mod replay;
+mod retained;
 mod secret_watch;
 
 mod connection;

@@ -24,8 +24,11 @@ const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
 
 static UNREADABLE: Throttle = Throttle::per_minute();
 
-/// Proposes the next batch, or waits a little. The progress is replicated, so a failure loses and repeats nothing.
+/// Proposes the next retained messages of a bridge or the next batch, or waits a little. The progress is replicated, so a failure loses and repeats nothing.
 pub(super) async fn feed(control: control::Handle, backlog: SpoolId) {
+    if super::retained::feed(&control, backlog).await {
+        return;
+    }
     let (state, started) = (control.state(), clock::now());
     let read = blocking(move || state.next_replay_batch(backlog)).await;
     // A batch that does not fit into the backlog is read again, which must not take a core.

@@ -10,6 +10,7 @@ pub(super) mod lookup;
 pub(super) mod messages;
 mod repeated;
 pub(super) mod replay_status;
+mod retained;
 pub(super) mod settings;
 mod skip;
 mod status;
@@ -27,8 +28,8 @@ use mainstay_proto::{
         ListDeadLettersResponse, ListIntegrationsRequest, ListIntegrationsResponse,
         ListStreamConnectionsRequest, ListStreamConnectionsResponse, PauseIntegrationRequest,
         PurgeDeadLettersRequest, ReplayDeadLettersRequest, ResumeIntegrationRequest,
-        SetStreamConnectionRequest, SkipMessagesRequest, TestIntegrationRequest,
-        TestIntegrationResponse, TryTransformRequest, TryTransformResponse,
+        SendRetainedRequest, SetStreamConnectionRequest, SkipMessagesRequest,
+        TestIntegrationRequest, TestIntegrationResponse, TryTransformRequest, TryTransformResponse,
         UpdateIntegrationRequest, integration_service_server::IntegrationService,
     },
     yandex::cloud::operation::Operation,
@@ -171,6 +172,12 @@ impl IntegrationService for IntegrationHandler {
         let caller = self.context.authenticate(&request).await?;
         let id = &request.get_ref().integration_id;
         caller.answer(changes::set_paused(&self.context, &caller, id, false).await)
+    }
+
+    async fn send_retained(&self, request: Request<SendRetainedRequest>) -> Answer<Operation> {
+        let caller = self.context.authenticate(&request).await?;
+        let id = &request.get_ref().integration_id;
+        caller.answer(retained::send(&self.context, &caller, id).await)
     }
 
     async fn get_status(

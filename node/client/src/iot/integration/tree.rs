@@ -62,6 +62,14 @@ Examples:
   mainstay integration resume hook
   mainstay integration resume --all")]
     Resume(Resume),
+    /// Send the present retained messages through an MQTT bridge again, for a remote that was restored or replaced.
+    #[command(
+        after_help = "Topics that --inbound-topic matches are left out, since the remote may have newer values.
+
+Example:
+  mainstay integration send-retained uplink"
+    )]
+    SendRetained(SelectedIntegration),
     /// Show the state, the last error, the backlog and the replay of a stream.
     Status(WhichIntegration),
     /// Send one sample message, without the transform, and show the target's response; the exit code is 1 if it was not delivered.
@@ -123,6 +131,7 @@ pub(in crate::iot) async fn run(
         IntegrationCommand::Delete(one) => one.run(session, "Delete").await,
         IntegrationCommand::Pause(one) => one.run(session, "Pause").await,
         IntegrationCommand::Resume(resume) => resume.run(session).await,
+        IntegrationCommand::SendRetained(one) => one.run(session, "SendRetained").await,
         IntegrationCommand::Status(which) => show::status(session, &which.reference()?).await,
         IntegrationCommand::Test(which) => show::test(session, &which.reference()?).await,
         IntegrationCommand::Try(trial) => trial.run(session).await,

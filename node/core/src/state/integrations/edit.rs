@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ids::{FolderId, LogPosition, ResourceId, SpaceId},
+    protocol::topic::TopicFilter,
     state::{
         integrations::{IntegrationSettings, RemoteOrigins, StreamConnection},
         spools::{Block, PartitionId},
@@ -84,6 +85,16 @@ pub enum IntegrationEdit {
     SetOrigins {
         id: ResourceId,
         origins: RemoteOrigins,
+    /// Has a bridge send the present retained messages again. From feature level 11.
+    SendRetained {
+        id: ResourceId,
+    },
+    /// The forwarding node has the next retained messages copied into the backlog of a bridge. From feature level 11.
+    CopyRetained {
+        id: ResourceId,
+        /// The version whose target has the filters `inbound`, which apply cannot decode.
+        expected: LogPosition,
+        inbound: Vec<TopicFilter>,
     },
 }
 
@@ -108,7 +119,11 @@ impl IntegrationEdit {
                 RemoteOrigins::Denied { state_topic } => state_topic.len(),
                 RemoteOrigins::Unsupported | RemoteOrigins::Accepted { .. } => 0,
             },
+            Self::CopyRetained { inbound, .. } => {
+                inbound.iter().map(|filter| filter.as_str().len() + 4).sum()
+            }
             Self::SetPaused { .. }
+            | Self::SendRetained { .. }
             | Self::Delete { .. }
             | Self::DeleteConnection { .. }
             | Self::CountSkippedRows { .. } => 0,
@@ -117,6 +132,9 @@ impl IntegrationEdit {
 
     /// An update or a skip is not refused on full disks: it may be what lets a backlog drain.
     pub fn grows(&self) -> bool {
-        matches!(self, Self::Create { .. } | Self::ReplayDeadLetters { .. })
+        matches!(
+            self,
+            Self::Create { .. } | Self::ReplayDeadLetters { .. } | Self::CopyRetained { .. }
+        )
     }
 }
