@@ -166,7 +166,9 @@ impl ConsumerAssignments {
                         switch: switch_role(context, partition),
                         are_dead_letters_full: state.are_dead_letters_full(spool),
                         share: forwarding::share(self.forwarded.len()),
-                        feeds_replay: partition.number == 0 && state.streams().is_replaying(spool),
+                        feeds_replay: partition.number == 0
+                            && (state.streams().is_replaying(spool)
+                                || state.is_sending_retained(spool)),
                         // A data group can have the first records of a replay before this node has applied its start.
                         counts_replays: state.streams().replay(spool).is_some()
                             || state
