@@ -423,6 +423,10 @@ impl Replica {
         self.interest.len()
     }
 
+    pub fn bridge_states(&self) -> &crate::state::retained::BridgeStates {
+        self.retained.bridge_states()
+    }
+
     /// How many retained messages there are; O(1).
     pub fn retained_count(&self) -> usize {
         self.retained.len()
