@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use crate::{
     ids::{Epoch, SessionKey},
     limits::{DEADLINE_RESOLUTION, ONE_WILL_COPY_BYTES, SWEEP_BATCH},
-    protocol::reason::DropReason,
+    protocol::{origin, reason::DropReason},
     state::{
         catalog::{Credential, PacketFlags},
         persistent_sessions::SessionNumber,
@@ -165,7 +165,7 @@ impl Replica {
         will: &StoredWill,
         now: ClusterTime,
     ) {
-        if self.allows_will(key, will) {
+        if self.allows_will(key, will) || self.reports_lockout(key, credential, will) {
             self.publish_allowed_will(step, key, credential, will, now);
         }
     }
@@ -176,6 +176,18 @@ impl Replica {
             .is_none_or(|rules| rules.allows_publish(will.topic.as_str(), flags))
     }
 
+    /// Whether a will is the bare state `0` of a bridge whose login was revoked. Without it, a site that is locked out would seem
+    /// connected forever.
+    fn reports_lockout(&self, key: &SessionKey, credential: Credential, will: &StoredWill) -> bool {
+        self.level >= FeatureLevel::RELEASE_0_7
+            && will.is_retained
+            && *will.body.payload == *b"0"
+            && will.body.metadata.is_none()
+            && will.topic.as_str() == origin::state_topic(&key.client_id.0)
+            && !self.catalog.is_login_allowed(&key.principal, credential)
+            && self.has_owner(key.principal.space, &will.topic)
+    }
+
     pub(super) fn publish_allowed_will(
         &mut self,
         step: &mut CommandContext<'_>,
@@ -184,7 +196,9 @@ impl Replica {
         will: &StoredWill,
         now: ClusterTime,
     ) {
-        if !self.catalog.is_login_allowed(&key.principal, credential) {
+        if !self.catalog.is_login_allowed(&key.principal, credential)
+            && !self.reports_lockout(key, credential, will)
+        {
             return;
         }
         let message = Delivery {
