@@ -47,7 +47,7 @@ INTEGRATION_LOADS = {
     "data_groups": BUSY, "data_group_nodes": BUSY, "data_group_recovery": BUSY,
     "faults": BUSY, "data_group_operations": BUSY, "bad_targets": BUSY, "kafka": BUSY,
     "transforms": BUSY, "transform_faults": BUSY, "transform_isolation": EXCLUSIVE, "jq": BUSY, "replays": BUSY,
-    "released_transforms": BUSY,
+    "released_transforms": BUSY, "site_faults": BUSY,
 }
 # Only in the long form. Its nine nodes have the default timeouts, and lose their leases if they share a core with other jobs.
 LONG_INTEGRATION_LOADS = {"data_group_changes": EXCLUSIVE}
