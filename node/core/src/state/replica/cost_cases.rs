@@ -835,6 +835,13 @@ fn stream_edits() -> Cases<StreamEdit> {
             name: "reader".into(),
             offset: Some(1),
         }),
+        ("set a position by time", |c| StreamEdit::SetPositionSince {
+            stream: c.stream(space()),
+            login: id("uown"),
+            name: "reader".into(),
+            offset: 1,
+            since: AT,
+        }),
     ]
 }
 

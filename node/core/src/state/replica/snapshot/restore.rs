@@ -355,6 +355,15 @@ impl Replica {
                 self.streams
                     .change_positions(spool, |all| all.insert(key, position));
             }
+            streams::Record::PositionStart(spool, key, start) => {
+                let set = self.streams.change_positions(spool, |all| {
+                    all.get_mut(&key).map(|one| one.start = Some(start))
+                });
+                check(
+                    set.is_some() && self.level >= FeatureLevel::RELEASE_0_7,
+                    "a start time follows its position, and needs its feature level",
+                )?;
+            }
             streams::Record::ReplayDetails(backlog, details) => {
                 check(
                     self.streams.replay(backlog).is_some(),
