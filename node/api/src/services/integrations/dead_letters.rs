@@ -423,6 +423,7 @@ fn message(
         number: signed(offset + 1),
         event_id: record.id(integration, offset).to_string(),
         created_at: Some(to_proto::time(record.at)),
+        received_at: Some(to_proto::time(record.received_at())),
         failed_at: record.failure.map(|failure| to_proto::time(failure.at)),
         error: record
             .failure
