@@ -192,7 +192,7 @@ impl Expiry {
         }
     }
 
-    fn left(self, now: MessageTime) -> Duration {
+    pub(crate) fn left(self, now: MessageTime) -> Duration {
         let left = self.at.since(now.cluster);
         let was_interrupted = self.at <= now.interrupted_until + Self::interval(self.seconds);
         match was_interrupted && self.has_wall() {

@@ -23,7 +23,6 @@ use crate::{
     integrations::{
         connection::{Sent, TargetConnection},
         inbound::command_of,
-        replay,
         replay, retained,
         secret_watch::{ResolvedTarget, SecretWatch},
     },

@@ -544,7 +544,8 @@ impl Consumer {
         if self.reader.partition.is_done(entry.offset) {
             return;
         }
-        if self.drop_or_withhold(run, &entry) {
+        let record = SpoolRecord::decode(&entry.record);
+        if record.is_some_and(|record| self.drop_or_withhold(run, entry.offset, &record)) {
             return;
         }
         if entry.record.len() > self.members[place].max_record {
@@ -563,21 +564,27 @@ impl Consumer {
         }
         if let Some(envelope) = envelopes.last_mut() {
             envelope.extend_from_slice(&entry.offset.to_le_bytes());
-            envelope.extend_from_slice(&entry.record);
+            // The member goes by the cluster clock.
+            match record.and_then(|record| record.aged(run.time)) {
+                Some(aged) => aged.encode(envelope),
+                None => envelope.extend_from_slice(&entry.record),
+            }
         }
         self.members[place].unacked_bytes += entry.bytes();
         self.members[place].unacked.push_back(entry);
     }
 
     /// Returns `false` if the record may be sent.
-    fn drop_or_withhold(&mut self, run: &mut Dispatch<'_>, entry: &Entry) -> bool {
-        let Some(record) = SpoolRecord::decode(&entry.record) else {
-            return false;
-        };
-        let is_inherited = record.qos == QoS::AtMostOnce && entry.offset < self.inherited_below;
+    fn drop_or_withhold(
+        &mut self,
+        run: &mut Dispatch<'_>,
+        offset: u64,
+        record: &SpoolRecord<'_>,
+    ) -> bool {
+        let is_inherited = record.qos == QoS::AtMostOnce && offset < self.inherited_below;
         let reason = match record.expiry().filter(|expiry| expiry.is_over(run.time)) {
             Some(expiry) if expiry.remaining(run.time) == Remaining::Withheld => {
-                self.withheld.add(entry.offset, expiry, run.time);
+                self.withheld.add(offset, expiry, run.time);
                 return true;
             }
             Some(_) => DropReason::Expired,
@@ -585,7 +592,7 @@ impl Consumer {
             None => return false,
         };
         run.counters.dropped(reason, 1);
-        self.done.push(entry.offset);
+        self.done.push(offset);
         true
     }
 

@@ -85,6 +85,7 @@ pub enum IntegrationEdit {
     SetOrigins {
         id: ResourceId,
         origins: RemoteOrigins,
+    },
     /// Has a bridge send the present retained messages again. From feature level 11.
     SendRetained {
         id: ResourceId,

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 
 use crate::{
+    limits::DEADLINE_RESOLUTION,
     protocol::{
         body::{BodyRef, Expiry},
         codec::QoS,
@@ -53,6 +54,21 @@ impl<'a> SpoolRecord<'a> {
             ..self.time.into()
         };
         Some(Expiry::new(published, seconds))
+    }
+
+    /// The record with its deadline on the cluster clock moved forward by the outage that it has waited through; `None` without one.
+    pub(crate) fn aged(mut self, now: MessageTime) -> Option<Self> {
+        let expiry = self.expiry()?;
+        let left = expiry.left(now);
+        if expiry.at.since(now.cluster) <= left + DEADLINE_RESOLUTION {
+            return None;
+        }
+        let millis = left.as_millis() as u64;
+        let seconds = millis.div_ceil(1_000).max(1);
+        self.body.expiry = Some(seconds as u32);
+        self.time = ClusterTime((now.cluster.0 + millis).saturating_sub(seconds * 1_000));
+        self.wall = WallTime(expiry.wall.0 - seconds.cast_signed() * 1_000_000_000);
+        Some(self)
     }
 
     /// Lengths were limited when the message came in, so they fit their fields.
@@ -214,6 +230,28 @@ mod tests {
             ..RECORD
         };
         assert_eq!(SpoolRecord::decode(&dated.to_block().data), Some(dated));
+    }
+
+    #[test]
+    fn an_aged_record_expires_on_time_by_the_cluster_clock_alone() {
+        const SECOND: i64 = 1_000_000_000;
+        let record = SpoolRecord {
+            time: ClusterTime(10_000),
+            wall: WallTime(100 * SECOND),
+            ..RECORD
+        };
+        let at = |wall| MessageTime {
+            cluster: ClusterTime(10_500),
+            wall: WallTime(wall),
+            interrupted_until: ClusterTime(10_500),
+        };
+        assert_eq!(record.aged(at(100 * SECOND + SECOND / 2)), None);
+        let aged = record.aged(at(103 * SECOND + SECOND / 2)).unwrap();
+        let expiry = aged.expiry().unwrap();
+        assert_eq!(
+            (expiry.at, expiry.wall),
+            (ClusterTime(12_000), WallTime(105 * SECOND))
+        );
     }
 
     #[test]

@@ -235,6 +235,9 @@ impl Replica {
             .is_some_and(|former| former.epoch == epoch)
         {
             let now = self.time_of(terms.map(|terms| terms.at));
+            if let Some((at, _)) = cause.filter(|_| self.level >= FeatureLevel::RELEASE_0_7) {
+                self.integrations.set_wall_clock(at);
+            }
             let former = self.former_owners.get(key);
             if let Some(number) = former.and_then(|former| self.inherited_session(former)) {
                 self.persistent_sessions.report_sent(number, sent);
