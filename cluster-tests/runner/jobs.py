@@ -304,7 +304,8 @@ def integration_tests(is_long: bool) -> list[Job]:
         # Its long forms are jobs of their own.
         command = f"MAINSTAY_LONG=0 {INTEGRATION_FAULTS}" if name == "faults" else f"{PYTEST} {path}"
         load, job = loads.get(name, LIGHT), f"integrations-{name.replace('_', '-')}"
-        needs = ("build", "python", *(["released-binary"] if name == "full_backlogs" or is_long and name == "secrets" else []))
+        uses_release = name in ("full_backlogs", "bridge_uplink") or is_long and name == "secrets"
+        needs = ("build", "python", *(["released-binary"] if uses_release else []))
         needs += {"jq": ("jq",), "released_transforms": ("jq", "released-binary")}.get(name, ())
         tier = Tier.LONG if name in LONG_INTEGRATION_LOADS else Tier.ALL
         jobs.append(Job(job, "integrations", command, load, needs, after=("packages",), tier=tier))

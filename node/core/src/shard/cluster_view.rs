@@ -15,7 +15,7 @@ use crate::{
     protocol::codec::QoS,
     session::SessionBug,
     state::{catalog::Catalog, injected_bug::InjectedBug, replica::FeatureLevel, spools::SpoolId},
-    time::{ClockEstimate, ClusterTime, MessageTime, Moment, WallClock, WallTime},
+    time::{ClockEstimate, MessageTime, Moment, WallClock, WallTime},
 };
 
 /// The other shards of this node, and the other nodes, that a message goes to.
@@ -130,7 +130,7 @@ impl ClusterView {
         };
         let mut time = self.clock.message_time(now, wall);
         if self.bug.has(SessionBug::OutageNotCounted) {
-            time.interrupted_until = ClusterTime::default();
+            time.wall = WallTime::default();
         }
         time
     }

@@ -197,7 +197,7 @@ impl Shard {
         }
         let outcome = match dated {
             None => self.publish_message(now, slot, &publish),
-            Some((_, origin)) => self.publish_from_site(now, slot, publish, origin),
+            Some((_, origin)) => self.publish_from_site(now, slot, &publish, origin),
         };
         self.last_publish.properties = scratch;
         outcome
@@ -207,7 +207,7 @@ impl Shard {
         &mut self,
         now: Moment,
         slot: u32,
-        publish: IncomingPublish<'_>,
+        publish: &IncomingPublish<'_>,
         origin: &str,
     ) -> PacketOutcome {
         // The bridge reconnects, and learns that its rules have changed.
@@ -216,13 +216,13 @@ impl Shard {
         }
         let Some((origin, is_future)) = self.read_origin(now, slot, origin) else {
             self.note_publish(now, slot, publish.body.bytes());
-            return match self.refuse_by_code(now, slot, &publish, PublishRefusal::MalformedOrigin) {
+            return match self.refuse_by_code(now, slot, publish, PublishRefusal::MalformedOrigin) {
                 true => PacketOutcome::Done,
                 false => self.refuse(slot, ProtocolViolation::MalformedOrigin),
             };
         };
         let site = Some(&origin);
-        let outcome = self.publish_message(now, slot, &IncomingPublish { site, ..publish });
+        let outcome = self.publish_message(now, slot, &IncomingPublish { site, ..*publish });
         self.counters.future_origins += u64::from(is_future && outcome == PacketOutcome::Done);
         outcome
     }

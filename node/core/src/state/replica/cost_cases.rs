@@ -502,7 +502,7 @@ fn long_work() -> Cases<Command> {
             integration_edit(IntegrationEdit::SendRetained { id: id("uplink") })
         }),
         ("copy many retained messages to a bridge", |c| {
-            c.copy_retained("$devices/many/#")
+            c.copy_retained("#")
         }),
         ("copy retained messages that a bridge does not take", |c| {
             c.copy_retained("$devices/many/+/config")
