@@ -233,6 +233,11 @@ impl Simulation {
         {
             return Some(format!("{waiting:?} is not in its layout"));
         }
+        // A surplus group stays while it has a partition with withheld records.
+        let is_switching = truth
+            .repartitioning(truth.time().unwrap_or_default())
+            .next()
+            .is_some();
         let is_unsettled = |group: &&DataGroup| {
             let (log, state) = (
                 &self.group_logs[&group.id],
@@ -247,7 +252,7 @@ impl Simulation {
             !log.is_quiet()
                 || !is_reported
                 || group.relay.bytes() > 0
-                || group.number >= groups.count()
+                || group.number >= groups.count() && !is_switching
         };
         groups
             .iter()

@@ -500,7 +500,9 @@ impl Simulation {
             Content::Message(message) if is_copy => {
                 self.counts.add("stream record replayed");
                 self.check_same_id(spool, message, id);
-                if !self.is_record_of(message, record) || record.body.expiry.is_some() {
+                let keeps_expiry =
+                    record.body.expiry.is_some() == self.pubs[message].metadata.expiry.is_some();
+                if !self.is_record_of(message, record) || !keeps_expiry {
                     self.violate(Promise::Replays, &format!("p{message} becomes {record:?}"));
                 }
             }

@@ -65,7 +65,7 @@ impl<'a> SpoolRecord<'a> {
         }
         let millis = left.as_millis() as u64;
         let seconds = millis.div_ceil(1_000).max(1);
-        self.body.expiry = Some(seconds as u32);
+        self.body.expiry = Some(expiry.seconds.min(seconds as u32));
         self.time = ClusterTime((now.cluster.0 + millis).saturating_sub(seconds * 1_000));
         self.wall = WallTime(expiry.wall.0 - seconds.cast_signed() * 1_000_000_000);
         Some(self)
