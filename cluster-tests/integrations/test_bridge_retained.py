@@ -102,17 +102,16 @@ def test_added_filters_and_send_retained_go_through_the_transform(cluster, broke
     assert code != 0 and "only an MQTT bridge" in error
 
 
-def test_a_fetched_value_is_not_sent_back_over_a_newer_one(broker, remote):
+def test_a_value_that_the_bridge_also_fetches_is_not_sent_over_a_newer_one(broker, remote):
     local = broker.client()
-    retain(local, {"up": b"ours"})
+    retain(local, {"up": b"ours", "down": b"older"})
     local.subscribe("down")
     retain(client_of(remote), {"down": b"old"})
-    bridge = broker.integration(*remote.flags(), "--mqtt-topic", "#", "--inbound-topic", "#")
+    bridge = broker.integration(*remote.flags(), "--mqtt-topic", "#", "--inbound-topic", "down")
     local.receive_until("old")
     wait_retained(remote, {"up": b"ours", "down": b"old"})
     bridge.wait_drained()
 
-    bridge.cli("update", "--inbound-topic", "down")
     bridge.cli("pause")
     retain(client_of(remote), {"down": b"new"})
     bridge.cli("send-retained")

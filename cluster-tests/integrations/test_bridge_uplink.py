@@ -5,6 +5,7 @@ The center is a second broker of the same node.
 
 import contextlib
 import json
+import signal
 import time
 from datetime import datetime
 
@@ -171,6 +172,21 @@ def test_an_expired_result_is_republished_only_as_history(stack, broker):
     until("the archive has both", lambda: [one.payload for one in hook.received()] == [b"open", b"lock"], WAIT)
 
 
+def test_the_wait_in_the_socket_of_a_frozen_center_counts(stack, broker):
+    frozen = stack.enter_context(Cluster(1))
+    center = stack.enter_context(Broker(frozen))
+    subscriber = client5(stack, address_of(center), center.login, "door")
+    bridge = add_bridge(broker, closed_later(stack, Uplink(address_of(center))), add_user(center))
+    frozen.signal(0, signal.SIGSTOP)
+    try:
+        publish_commands(stack, broker)
+        wait_for_age(bridge, 3)
+    finally:
+        frozen.signal(0, signal.SIGCONT)
+    message = subscriber.message()
+    assert message.payload == b"lock" and message.properties["message_expiry"] <= 598
+
+
 def test_the_wait_for_the_rate_counts(stack, broker, mosquitto):
     subscriber = client5(stack, mosquitto.address, None, "door")
     bridge = broker.integration(*mosquitto.flags(), "--max-rate", "1")
@@ -264,6 +280,17 @@ def test_a_narrow_login_forwards_without_origins_and_learns_the_missing_rule(sta
     assert subscriber.message().properties == {}
     until("the status names the rule", lambda: f"publish {STATE_TOPIC}" in status_text(bridge), RESUMES_WITHIN)
 
+    def set_rules(*topics):
+        rules = [word for topic in topics for word in ("--rule", f"allow publish {topic}")]
+        code, _, err = center.cluster.run("user", "update", "plant", "--broker", center.id, *rules)
+        assert code == 0, err
+
+    subscriber.subscribe(STATE_TOPIC)
+    set_rules("oven", STATE_TOPIC)
+    assert subscriber.message().payload == b"1"
+    set_rules("oven")
+    assert subscriber.message().payload == b"0"
+
 
 # --- The link
 
@@ -275,17 +302,18 @@ def test_a_link_that_is_down_blames_nothing_else_and_resumes_soon(stack, broker,
     broker.publish("oven", ["180"])
     until("the bridge is stalled", lambda: bridge.get("/status").get("stall"), WAIT, 0.5)
     text = status_text(bridge)
-    assert "mqtts://" not in text and "skip" not in text and "no connection to the other broker" in text
+    assert "mqtts://" not in text and "skip" not in text and "the other broker cannot be reached" in text
     relay.come_up()
     assert bridge.wait_drained(RESUMES_WITHIN).delivered == 1
 
 
-def test_a_connection_that_loses_its_responses_is_replaced_soon(stack, broker, mosquitto):
+def test_a_connection_that_loses_its_responses_is_replaced_soon_each_time(stack, broker, mosquitto):
     relay = closed_later(stack, MutedUplink(mosquitto.address))
     bridge = add_bridge(broker, relay)
-    relay.mute()
-    broker.publish("oven", ["180"])
-    assert bridge.wait_drained(RESUMES_WITHIN).delivered == 1
+    for count in (1, 2, 3):
+        relay.mute()
+        broker.publish("oven", ["180"])
+        assert bridge.wait_drained(RESUMES_WITHIN).delivered == count
 
 
 def test_repeated_cuts_make_no_dead_letter(stack, broker, mosquitto):

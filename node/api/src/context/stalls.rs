@@ -127,8 +127,8 @@ pub(crate) fn remedy(
         ),
         StallCause::Paused => ("it is paused", "resume it", "resume"),
         StallCause::Failing if is_link_down => (
-            "it has no connection to the other broker",
-            "check the link and that broker; its status has the error",
+            "the other broker cannot be reached, or confirms nothing",
+            "check the link, and whether that broker holds its publishers; the integration's status has the error",
             "status",
         ),
         StallCause::Failing => (

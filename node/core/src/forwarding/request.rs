@@ -150,6 +150,7 @@ impl Message {
             source: record.source() ^ u64::from(self.result),
             kind,
             client_id: ClientId(record.client_id.into()),
+            sent: None,
         }
     }
 

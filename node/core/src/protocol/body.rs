@@ -162,6 +162,10 @@ impl Expiry {
         Duration::from_secs(seconds.max(1).into())
     }
 
+    pub(crate) fn published(self) -> ClusterTime {
+        ClusterTime((self.at.0).saturating_sub(u64::from(self.seconds.max(1)) * 1_000))
+    }
+
     /// Whether its publisher's node gave it both deadlines, as from feature level 11 on.
     pub(crate) fn has_wall(self) -> bool {
         self.wall != WallTime::default()
@@ -194,8 +198,7 @@ impl Expiry {
 
     pub(crate) fn left(self, now: MessageTime) -> Duration {
         let left = self.at.since(now.cluster);
-        let was_interrupted = self.at <= now.interrupted_until + Self::interval(self.seconds);
-        match was_interrupted && self.has_wall() {
+        match self.published() <= now.interrupted_until && self.has_wall() {
             true => left.min(self.wall.since(now.wall)),
             false => left,
         }

@@ -46,7 +46,7 @@ pub enum Response {
     Denied,
 }
 
-/// `NANOSECONDS SERIAL SOURCE KIND CLIENT_ID`, in decimal. Stored by the position of its fields.
+/// `NANOSECONDS SERIAL SOURCE KIND[@SENT] CLIENT_ID`, in decimal. Stored by the position of its fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SiteOrigin {
     pub at: WallTime,
@@ -57,6 +57,9 @@ pub struct SiteOrigin {
     pub kind: MessageKind,
     /// The publisher's.
     pub client_id: ClientId,
+    /// The milliseconds from the bridge's receipt of the CONNACK to this PUBLISH, from which the center tells its time in transit.
+    #[serde(skip)]
+    pub sent: Option<u64>,
 }
 
 /// Which receivers get a message. Stored by the number of its variant.
@@ -94,6 +97,10 @@ impl SiteOrigin {
         let at = WallTime(fields.next()?.parse().ok()?);
         let (serial, source) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
         let word = fields.next()?;
+        let (word, sent) = match word.split_once('@') {
+            Some((word, sent)) => (word, Some(sent.parse().ok()?)),
+            None => (word, None),
+        };
         let kind = MessageKind::ALL
             .into_iter()
             .find(|kind| kind.word() == word)?;
@@ -104,6 +111,7 @@ impl SiteOrigin {
             source,
             kind,
             client_id: ClientId(client_id.into()),
+            sent,
         })
     }
 }
@@ -112,7 +120,10 @@ impl fmt::Display for SiteOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { serial, source, .. } = self;
         let (at, kind, client_id) = (self.at.0, self.kind.word(), &self.client_id.0);
-        write!(f, "{at} {serial} {source} {kind} {client_id}")
+        match self.sent {
+            Some(sent) => write!(f, "{at} {serial} {source} {kind}@{sent} {client_id}"),
+            None => write!(f, "{at} {serial} {source} {kind} {client_id}"),
+        }
     }
 }
 
@@ -140,8 +151,9 @@ mod tests {
             source: 0,
             kind: MessageKind::Expired,
             client_id: ClientId("press 1".into()),
+            sent: Some(9),
         };
-        let text = "17 18446744073709551615 0 expired press 1";
+        let text = "17 18446744073709551615 0 expired@9 press 1";
         assert_eq!(origin.to_string(), text);
         assert_eq!(SiteOrigin::parse(text), Some(origin));
         assert!(SiteOrigin::parse("1 2 3 retained ").is_some());
@@ -157,7 +169,14 @@ mod tests {
     #[test]
     fn a_malformed_text_is_refused() {
         let long = format!("1 2 3 live {}", "c".repeat(CLIENT_ID_BYTES + 1));
-        for text in ["", "1 2 3 live", "1 2 3 late c", "1 -2 3 live c", &long] {
+        for text in [
+            "",
+            "1 2 3 live",
+            "1 2 3 late c",
+            "1 2 3 live@ c",
+            "1 -2 3 live c",
+            &long,
+        ] {
             assert_eq!(SiteOrigin::parse(text), None, "{text}");
         }
         assert_eq!(Response::parse("2 5"), None);

@@ -18,6 +18,7 @@ mod received_ids;
 mod retained_cursor;
 mod sent_window;
 mod session_bug;
+mod site;
 mod subscription;
 mod suspension;
 #[cfg(test)]
@@ -44,6 +45,7 @@ pub(crate) use queue_order::SendTime;
 pub(crate) use received_ids::ReceivedIds;
 pub(crate) use retained_cursor::{Cursor, FilterAliases};
 pub use session_bug::SessionBug;
+pub(crate) use site::Site;
 pub(crate) use subscription::{PendingFilter, RoutedFilter, Subscription, UnansweredSubscribe};
 pub(crate) use suspension::ReadAccess;
 pub(crate) use thin_vec::ThinVec;

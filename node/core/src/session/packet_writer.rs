@@ -9,7 +9,6 @@ use crate::{
     protocol::{
         body::{BodyRef, Expiry},
         codec::{self, EncodedHead, PacketId, PublishHead, PublishProperties, QoS, ReasonCode},
-        topic::TopicName,
     },
     session::{ConnectOptions, ControlPacket, OutBuf, Pool, TopicAliases},
 };
@@ -113,7 +112,7 @@ pub(crate) struct Negotiated {
     /// What the DISCONNECT says, if more is known than the [`crate::protocol::reason::CloseReason`].
     pub close_reason: Option<Box<(ReasonCode, String)>>,
     /// Set if the client is a site, whose messages have origins.
-    pub state_topic: Option<TopicName>,
+    pub site: Option<Box<super::Site>>,
     pub incoming_aliases: TopicAliases,
     outgoing_aliases: TopicAliases,
     /// The CONNACK has left, and the driver has not seen what is in the buffer now.
@@ -150,7 +149,14 @@ impl PacketWriter {
 
     #[inline]
     pub(crate) fn state_topic(&self) -> Option<&str> {
-        Some(self.negotiated.as_ref()?.state_topic.as_ref()?.as_str())
+        Some(
+            self.negotiated
+                .as_ref()?
+                .site
+                .as_ref()?
+                .state_topic
+                .as_str(),
+        )
     }
 
     /// `None` before MQTT 5.

@@ -125,6 +125,10 @@ impl ClientAccessTable {
         self.get(slot)?.grant.as_ref()
     }
 
+    pub(super) fn is_anonymous(&self, slot: u32) -> bool {
+        (self.get(slot)).is_some_and(|access| access.credential == Credential::Anonymous)
+    }
+
     pub(super) fn expires_at(&self, slot: u32) -> Option<Moment> {
         self.get(slot)?.expires_at
     }

@@ -51,7 +51,7 @@ struct IncomingPublish<'a> {
     site: Option<&'a SiteOrigin>,
     /// The seconds that [`Self::age`] has taken from the expiry.
     age: u32,
-    /// It has expired while its publisher was held.
+    /// It has expired while its publisher was held, or on its way from a site.
     is_late: bool,
 }
 
@@ -70,11 +70,14 @@ impl<'a> IncomingPublish<'a> {
         }
     }
 
+    /// `waited` is the whole wait, so the longest of several counts.
     fn age(&mut self, waited: Duration) {
         let waited = u32::try_from(waited.as_secs()).unwrap_or(u32::MAX);
         if let Some(seconds) = &mut self.body.expiry {
-            (self.age, self.is_late) = (waited.min(*seconds), waited >= (*seconds).max(1));
-            *seconds -= self.age;
+            let whole = *seconds + self.age;
+            self.is_late |= waited >= whole.max(1);
+            self.age = self.age.max(waited.min(whole));
+            *seconds = whole - self.age;
         }
     }
 
@@ -221,8 +224,14 @@ impl Shard {
                 false => self.refuse(slot, ProtocolViolation::MalformedOrigin),
             };
         };
-        let site = Some(&origin);
-        let outcome = self.publish_message(now, slot, &IncomingPublish { site, ..*publish });
+        let mut publish = IncomingPublish {
+            site: Some(&origin),
+            ..*publish
+        };
+        if let Some((sent, site)) = origin.sent.zip(self.site_mut(slot)) {
+            publish.age(site.transit(now, sent));
+        }
+        let outcome = self.publish_message(now, slot, &publish);
         self.counters.future_origins += u64::from(is_future && outcome == PacketOutcome::Done);
         outcome
     }

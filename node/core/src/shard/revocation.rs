@@ -14,7 +14,10 @@ use crate::{
         connection::{Connection, Phase, ReadPause},
         slot_queue::SlotQueue,
     },
-    state::catalog::{Catalog, RevokedAccess},
+    state::{
+        catalog::{Catalog, RevokedAccess},
+        replica::FeatureLevel,
+    },
     time::Moment,
 };
 
@@ -57,6 +60,11 @@ impl Rechecks {
 impl Shard {
     /// Closes every connection whose access was revoked, also one that waits for its session, and queues those whose rules may have changed.
     pub(super) fn revoke(&mut self, now: Moment, old: &RoutingTable, table: &RoutingTable) {
+        if old.level < FeatureLevel::RELEASE_0_7 && table.level >= FeatureLevel::RELEASE_0_7 {
+            for slot in self.connections.slots() {
+                self.renegotiate_origins(now, slot);
+            }
+        }
         if table.revoked.is_empty() {
             return;
         }
@@ -144,6 +152,7 @@ impl Shard {
         let compared = 1 + connection.subscriptions.len() + connection.outbound.waiting();
         self.apply_permissions(now, slot);
         self.recheck_groups(now, slot);
+        self.renegotiate_origins(now, slot);
         // Its rates may have risen; otherwise the next message pauses it again.
         self.resume(now, slot, ReadPause::Rate);
         CONNECTION_WORK + compared * (1 + self.access.rule_count(slot))

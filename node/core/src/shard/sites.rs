@@ -12,8 +12,11 @@ use crate::{
     protocol::{
         codec::QoS,
         origin::{self, Response, SiteOrigin},
+        reason::CloseReason,
+        topic::TopicName,
     },
-    shard::{LoginWill, Shard},
+    session::Site,
+    shard::{LoginWill, Shard, connection::Phase},
     state::catalog::{Credential, PacketFlags},
     time::Moment,
 };
@@ -50,11 +53,7 @@ impl Shard {
 
     /// Whether the present rules of a site still allow its state.
     pub(super) fn may_date_messages(&self, slot: u32) -> bool {
-        let flags = PacketFlags::publish(QoS::AtLeastOnce, true);
-        let site = self.principal(slot).zip(self.state_topic(slot));
-        site.is_some_and(|(principal, topic)| {
-            !principal.is_user() || self.access.may_publish(slot, topic, flags)
-        })
+        (self.state_topic(slot)).is_some_and(|topic| self.may_publish_state(slot, topic))
     }
 
     /// Reads the origin of a site's message, and binds it to that site. Also returns whether its time was too far ahead.
@@ -72,6 +71,41 @@ impl Shard {
             origin.at = arrival;
         }
         Some((origin, is_future))
+    }
+
+    pub(super) fn site_mut(&mut self, slot: u32) -> Option<&mut Site> {
+        let writer = &mut self.connections.get_mut(slot)?.outbound.writer;
+        writer.mqtt5()?.site.as_deref_mut()
+    }
+
+    /// Closes a bridge that would get another response to its offer now, since only a CONNECT negotiates origins.
+    pub(super) fn renegotiate_origins(&mut self, now: Moment, slot: u32) {
+        let Some(connection) = self
+            .connections
+            .get(slot)
+            .filter(|one| one.phase == Phase::Live)
+        else {
+            return;
+        };
+        let (key, options) = (&connection.key, connection.outbound.writer.options());
+        if !options.is_some_and(|options| options.offers_origins) {
+            return;
+        }
+        let topic = TopicName::new(&origin::state_topic(&key.client_id.0));
+        let is_allowed = self.takes_origins(key)
+            && !self.access.is_anonymous(slot)
+            && topic.is_ok_and(|topic| self.may_publish_state(slot, topic.as_str()));
+        match (self.is_site(slot), is_allowed) {
+            (true, false) => self.close(now, slot, CloseReason::AuthRevoked),
+            (false, true) => _ = self.close_in_order(now, slot, CloseReason::Rebalance),
+            _ => {}
+        }
+    }
+
+    fn may_publish_state(&self, slot: u32, topic: &str) -> bool {
+        let flags = PacketFlags::publish(QoS::AtLeastOnce, true);
+        let principal = self.principal(slot);
+        principal.is_some_and(|one| !one.is_user() || self.access.may_publish(slot, topic, flags))
     }
 
     fn takes_origins(&self, key: &SessionKey) -> bool {

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use mainstay_core::protocol::codec::{Kind, Packet, PacketId, QoS};
+use mainstay_core::{
+    protocol::codec::{Kind, Packet, PacketId, QoS},
+    state::integrations::RemoteOrigins,
+};
 use mainstay_outbound::mqtt::{self, BrokerReason, Connection, RESPONSE_TIMEOUT, SkippedPublish};
 use tokio::{
     sync::mpsc,
@@ -21,6 +24,8 @@ use crate::sink::{LocalNode, Postponed};
 
 /// While a PUBACK is awaited, a ping after so long tells a slow remote from a broken link.
 const PING_AFTER: Duration = Duration::from_secs(1);
+/// A connection of another login is not taken over, and its will sets the state to `0` when its keep-alive has run out.
+const REPEAT_STATE_AFTER: Duration = Duration::from_mins(1);
 /// Inbound QoS 1 messages that an MQTT 5 remote may send ahead. So many pass one that waits.
 const RECEIVE_MAXIMUM: u16 = 4_096;
 /// Once the inbox has overflowed, since the remote has to send again what does not fit.
@@ -117,16 +122,16 @@ impl<'a> Link<'a> {
     /// `Ok` if the connection was closed in order to open a new one.
     async fn serve(&mut self, mut connection: Connection, dialect: Dialect) -> Result<(), String> {
         let connected = Instant::now();
-        let (origins, state) = self
-            .remote
-            .announce(&mut connection, self.node.message_time().wall);
+        let origins = (self.remote).origins(&connection, self.node.message_time().wall);
+        let state = (self.remote).announce(&mut connection, &origins, QoS::AtLeastOnce);
+        self.outbox.connected_at = self.node.now();
         (self.has_state, self.outbox.state_in_flight) = (state.is_some(), state);
-        self.node.set_login(dialect.name(), origins);
+        self.node.set_login(dialect.name(), origins.clone());
         self.subscriptions.handle_connect(&connection);
         if self.subscriptions.is_complete() {
             self.set_error(None);
         }
-        let ended = self.exchange(&mut connection, connected).await;
+        let ended = self.exchange(&mut connection, connected, &origins).await;
         self.inbox.handle_disconnect();
         self.reconnect.handle_end(connected.elapsed());
         if let Err(error) = ended {
@@ -143,9 +148,14 @@ impl<'a> Link<'a> {
         &mut self,
         connection: &mut Connection,
         connected: Instant,
+        origins: &RemoteOrigins,
     ) -> Result<(), mqtt::Error> {
         let mut pinged = connected;
+        let mut repeat_due = self.has_state.then_some(connected + REPEAT_STATE_AFTER);
         loop {
+            if repeat_due.take_if(|due| *due <= Instant::now()).is_some() {
+                self.remote.announce(connection, origins, QoS::AtMostOnce);
+            }
             self.receive(connection)?;
             while let Some(id) = self.inbox.next_ack() {
                 connection.acknowledge(id);
@@ -157,7 +167,7 @@ impl<'a> Link<'a> {
             if puback_due.is_some_and(|due| due <= Instant::now()) {
                 return Err(mqtt::Error::Timeout);
             }
-            let check_due = self.check_link(connection, connected, &mut pinged)?;
+            let check_due = self.check_link(connection, &mut pinged)?;
             if self.inbox.needs_resend() && self.outbox.is_idle() {
                 self.receive_maximum = LOW_RECEIVE_MAXIMUM;
                 return Ok(());
@@ -165,6 +175,7 @@ impl<'a> Link<'a> {
             let deadline = puback_due
                 .into_iter()
                 .chain(check_due)
+                .chain(repeat_due)
                 .chain(self.outbox.send_due())
                 .chain(self.subscriptions.deadline())
                 .chain(self.update_stall())
@@ -182,10 +193,12 @@ impl<'a> Link<'a> {
     fn check_link(
         &mut self,
         connection: &mut Connection,
-        connected: Instant,
         pinged: &mut Instant,
     ) -> Result<Option<Instant>, mqtt::Error> {
-        let (now, timeout) = (Instant::now(), self.reconnect.ping_timeout);
+        let Some(bytes) = self.outbox.oldest_bytes() else {
+            return Ok(None);
+        };
+        let (now, timeout) = (Instant::now(), self.reconnect.ping_timeout(bytes));
         let ping_due = self
             .outbox
             .puback_due()
@@ -196,7 +209,7 @@ impl<'a> Link<'a> {
         }
         match connection.silent_since().map(|since| since + timeout) {
             Some(due) if due <= now => {
-                self.reconnect.handle_silence(connected.elapsed());
+                self.reconnect.handle_silence();
                 let error = format!("no response for {} s", timeout.as_secs());
                 Err(mqtt::Error::Socket(std::io::Error::other(error)))
             }
@@ -265,7 +278,7 @@ impl<'a> Link<'a> {
     fn handle_puback(&mut self, id: PacketId, refusal: Option<BrokerReason>) {
         let was_in_flight = self.outbox.handle_puback(id, refusal);
         if was_in_flight {
-            self.reconnect.reset_backoff();
+            self.reconnect.handle_puback();
         }
     }
 

@@ -13,6 +13,7 @@ use mainstay_core::{
         codec::{self, Kind, PacketId, ReasonCode, Version},
         origin::MessageKind,
     },
+    time::Moment,
 };
 use mainstay_outbound::mqtt::{self, BrokerReason, Connection, RESPONSE_TIMEOUT};
 use tokio::{sync::oneshot, time::Instant};
@@ -50,6 +51,8 @@ pub(super) struct Outbox {
     was_refused: bool,
     /// The bridge's own state, while it counts towards the Receive Maximum.
     pub(super) state_in_flight: Option<PacketId>,
+    /// When the CONNACK arrived.
+    pub(super) connected_at: Moment,
 }
 
 /// The last message that was alone in flight at a close.
@@ -103,6 +106,7 @@ impl Outbox {
             suspect: None,
             was_refused: false,
             state_in_flight: None,
+            connected_at: Moment::default(),
         }
     }
 
@@ -112,6 +116,13 @@ impl Outbox {
 
     pub(super) fn puback_due(&self) -> Option<Instant> {
         self.current.as_ref().map(|progress| progress.deadline)
+    }
+
+    /// The size of the message whose PUBACK is due next.
+    pub(super) fn oldest_bytes(&self) -> Option<usize> {
+        let progress = self.current.as_ref()?;
+        let (_, index) = progress.in_flight.front()?;
+        Some(progress.request.messages[*index].as_bytes().len())
     }
 
     /// When [`Self::send`] can go on, if it waits for the rate alone.
@@ -180,6 +191,13 @@ impl Outbox {
                     progress.count += 1;
                     continue;
                 }
+                // Without RETAIN, an old value would look like a new event.
+                _ if record.kind() == MessageKind::RetainedValue
+                    && !connection.limits().has_retain =>
+                {
+                    progress.outcomes.push(Outcome::Delivered);
+                    continue;
+                }
                 Remaining::Expired | Remaining::Seconds(_) | Remaining::Unlimited => {}
             }
             if let Some(suspect) = &mut self.suspect
@@ -197,8 +215,11 @@ impl Outbox {
                 let earliest = now.checked_sub(MAX_BURST).unwrap_or(now);
                 self.next_send = self.next_send.max(earliest) + Duration::from_secs(1) / rate.get();
             }
-            let unsent = connection.unsent_bytes();
-            let outcome = match topics.publish(connection, (message, &record), remaining) {
+            let (unsent, sent) = (
+                connection.unsent_bytes(),
+                node.now().since(self.connected_at),
+            );
+            let outcome = match topics.publish(connection, (message, &record), remaining, sent) {
                 Ok(id) => {
                     if remaining == Remaining::Expired {
                         node.count_expired(message.offset(), Expired::SentAsHistory);

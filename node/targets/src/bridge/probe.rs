@@ -55,6 +55,7 @@ pub(super) async fn run(
             &mut connection,
             (sample, &sample.record()),
             Remaining::Unlimited,
+            std::time::Duration::ZERO,
         )?;
         expect(&mut connection, |packet| match packet {
             Packet::Puback(_) => Some(Ok(())),

@@ -19,6 +19,8 @@ const LINK_INTERVAL: Duration = Duration::from_secs(4);
 /// A connection that lasts so long resets the backoff, as a PUBACK does. A login alone does not: the remote may close
 /// each connection at once.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
+/// 16 kbit/s. A faster link is not given up during a long message.
+const SLOW_LINK_BYTES_PER_MS: usize = 2;
 
 pub(super) struct Reconnect {
     backoff: Duration,
@@ -28,8 +30,8 @@ pub(super) struct Reconnect {
     login_time: Duration,
     /// A login without a response runs alone for so long.
     spacing: Duration,
-    /// How long the remote may be silent after a ping.
-    pub(super) ping_timeout: Duration,
+    /// The part of [`Self::ping_timeout`] that does not depend on the link's speed.
+    patience: Duration,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -46,7 +48,7 @@ impl Reconnect {
             last_start: Instant::now(),
             login_time: Duration::ZERO,
             spacing: LINK_INTERVAL,
-            ping_timeout: LINK_INTERVAL,
+            patience: LINK_INTERVAL,
         }
     }
 
@@ -67,7 +69,7 @@ impl Reconnect {
                     self.login_time = started.elapsed();
                     if result.is_err() || !is_first {
                         // The link was down, and not merely slow.
-                        self.ping_timeout = LINK_INTERVAL;
+                        self.patience = LINK_INTERVAL;
                     }
                     return result;
                 }
@@ -87,8 +89,8 @@ impl Reconnect {
         }
     }
 
-    pub(super) fn reset_backoff(&mut self) {
-        self.backoff = FIRST_BACKOFF;
+    pub(super) fn handle_puback(&mut self) {
+        (self.backoff, self.patience) = (FIRST_BACKOFF, LINK_INTERVAL);
     }
 
     /// A connection has ended after this time.
@@ -101,12 +103,15 @@ impl Reconnect {
         }
     }
 
-    /// A ping has timed out on a connection of this age. On a new one, it may only have waited behind a long message.
-    pub(super) fn handle_silence(&mut self, lasted: Duration) {
-        self.ping_timeout = match lasted < self.ping_timeout + STABLE_AFTER {
-            true => (2 * self.ping_timeout).min(RESPONSE_TIMEOUT),
-            false => LINK_INTERVAL,
-        };
+    /// How long the remote may be silent after a ping that follows a message of this size.
+    pub(super) fn ping_timeout(&self, bytes: usize) -> Duration {
+        let transfer = Duration::from_millis((bytes / SLOW_LINK_BYTES_PER_MS) as u64);
+        (self.patience + self.login_time + transfer).min(RESPONSE_TIMEOUT)
+    }
+
+    /// A ping has timed out. The link may be slower than assumed, so the next one gets more time, until a PUBACK arrives.
+    pub(super) fn handle_silence(&mut self) {
+        self.patience = (2 * self.patience).min(RESPONSE_TIMEOUT);
     }
 }
 
@@ -130,13 +135,15 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_link_gets_more_time_until_a_connection_has_lasted() {
+    fn a_long_message_gets_more_time_and_a_puback_ends_the_doubling() {
         let mut reconnect = Reconnect::new();
-        let timeouts = [5, 9, 17, 31, 600].map(|lasted| {
-            reconnect.handle_silence(Duration::from_secs(lasted));
-            reconnect.ping_timeout.as_secs()
-        });
-        assert_eq!(timeouts, [8, 16, 30, 30, 4]);
+        let timeouts =
+            [100, 20_000, 1_000_000].map(|bytes| reconnect.ping_timeout(bytes).as_secs());
+        assert_eq!(timeouts, [4, 14, 30]);
+        reconnect.handle_silence();
+        assert_eq!(reconnect.ping_timeout(0).as_secs(), 8);
+        reconnect.handle_puback();
+        assert_eq!(reconnect.ping_timeout(0).as_secs(), 4);
     }
 
     #[tokio::test]

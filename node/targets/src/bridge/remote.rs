@@ -170,22 +170,34 @@ impl Remote {
         }
     }
 
-    /// Reads the response to the offer of origins. If it accepts them, this queues the state `1`, and returns its packet ID too.
+    /// Reads the response to the offer of origins.
+    pub(super) fn origins(&self, connection: &Connection, now: WallTime) -> RemoteOrigins {
+        match connection.origins() {
+            None => RemoteOrigins::Unsupported,
+            Some(origin::Response::Denied) => RemoteOrigins::Denied {
+                state_topic: self.state_topic.as_str().into(),
+            },
+            Some(origin::Response::Accepted(clock)) => {
+                let ahead = now.0.saturating_sub(clock.0) / 1_000_000_000;
+                let differs = ahead.abs() > MAX_CLOCK_DIFFERENCE_SECONDS;
+                RemoteOrigins::Accepted {
+                    clock_difference: if differs { ahead } else { 0 },
+                }
+            }
+        }
+    }
+
+    /// Queues the state `1` if the remote has accepted origins, and returns its packet ID.
     pub(super) fn announce(
         &self,
         connection: &mut Connection,
-        now: WallTime,
-    ) -> (RemoteOrigins, Option<PacketId>) {
-        let clock = match connection.origins() {
-            None => return (RemoteOrigins::Unsupported, None),
-            Some(origin::Response::Denied) => {
-                let state_topic = self.state_topic.as_str().into();
-                return (RemoteOrigins::Denied { state_topic }, None);
-            }
-            Some(origin::Response::Accepted(clock)) => clock,
+        origins: &RemoteOrigins,
+        qos: QoS,
+    ) -> Option<PacketId> {
+        let RemoteOrigins::Accepted { clock_difference } = *origins else {
+            return None;
         };
-        let ahead = now.0.saturating_sub(clock.0) / 1_000_000_000;
-        let ahead = Some(ahead).filter(|ahead| ahead.abs() > MAX_CLOCK_DIFFERENCE_SECONDS);
+        let ahead = Some(clock_difference).filter(|seconds| *seconds != 0);
         let text = ahead.map(|seconds| seconds.to_string());
         let property = text.as_deref().map(|text| {
             (
@@ -196,7 +208,7 @@ impl Remote {
         let properties = encode_properties(property).expect("a number is short enough");
         let state = OutgoingMessage {
             topic: &[self.state_topic.as_str()],
-            qos: QoS::AtLeastOnce,
+            qos,
             retain: true,
             body: BodyRef {
                 payload: b"1",
@@ -204,11 +216,7 @@ impl Remote {
                 expiry: None,
             },
         };
-        let clock_difference = ahead.unwrap_or(0);
-        (
-            RemoteOrigins::Accepted { clock_difference },
-            connection.publish(&state).ok(),
-        )
+        connection.publish(&state).ok()
     }
 
     pub(super) fn describe_loss(&self, error: &mqtt::Error) -> String {

@@ -1,6 +1,6 @@
 //! How messages and events are written for the remote, and which topics are fetched from it.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use mainstay_core::{
     forwarding::Message,
@@ -87,6 +87,7 @@ impl Topics {
         connection: &mut Connection,
         (message, record): (&Message, &IntegrationRecord<'_>),
         remaining: Remaining,
+        since_login: Duration,
     ) -> Result<PacketId, String> {
         let (kind, expiry) = match remaining {
             Remaining::Unlimited => (record.kind(), None),
@@ -125,7 +126,13 @@ impl Topics {
             body,
         };
         let sent = match keeps_origins(connection) {
-            true => publish_with_origin(connection, &outgoing, &message.origin(record, kind)),
+            true => {
+                let origin = SiteOrigin {
+                    sent: Some(since_login.as_millis() as u64),
+                    ..message.origin(record, kind)
+                };
+                publish_with_origin(connection, &outgoing, &origin)
+            }
             false => connection.publish(&outgoing),
         };
         sent.map_err(|error| error.to_string())

@@ -203,7 +203,7 @@ fn a_copy_is_outdated_once_its_value_is_replaced_or_removed() {
 }
 
 #[test]
-fn a_fetched_value_is_not_sent_back() {
+fn the_topics_of_an_inbound_filter_are_not_sent() {
     let mut site = Site::with_values(["in/fetched", "in/local", "out"]);
     site.create("#");
     let mut fetch = store(Default::default(), "in/fetched", b"remote");
@@ -211,7 +211,7 @@ fn a_fetched_value_is_not_sent_back() {
         message.publisher = Publisher::Api(key("bridge").principal);
     }
     assert!(site.run(fetch));
-    assert_eq!(site.forward_topics(&["in/#"]), ["in/local", "out"]);
+    assert_eq!(site.forward_topics(&["in/#"]), ["out"]);
     assert!(site.run(send_again()));
     assert_eq!(site.forward_topics(&["in/#"]), ["out"]);
 }

@@ -442,6 +442,7 @@ fn a_replayed_message_of_a_site_keeps_its_event_id_its_arrival_and_its_kind() {
     let mut scenario = Scenario::new();
     let backlog = scenario.integration("t/#", None);
     let origins = [1, 2].map(|source| SiteOrigin {
+        sent: None,
         at: WallTime(5),
         serial: 0,
         source,

@@ -42,9 +42,10 @@ impl Replica {
         if self.level >= FeatureLevel::RELEASE_0_7 {
             now.wall = at;
         }
-        let kind = match body.is_history() {
-            true => MessageKind::Expired,
-            false => site.map_or(MessageKind::Live, |site| site.kind),
+        let kind = match site.map_or(MessageKind::Live, |site| site.kind) {
+            MessageKind::RetainedValue if body.is_history() => return,
+            _ if body.is_history() => MessageKind::Expired,
+            kind => kind,
         };
         let client_id = client.map(|client| site.map_or(&client.client_id, |site| &site.client_id));
         let (space, topic, qos) = (&message.space, message.topic.as_str(), message.qos);

@@ -4,9 +4,7 @@
 //! newer message follows its copy. A retry can still reorder the two, as their keys differ. The forwarding node therefore discards
 //! a copy whose topic has another value by the time it is sent.
 
-use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
-use siphasher::sip::SipHasher13;
 
 use crate::{
     ids::{SessionKey, SpaceId},
@@ -23,15 +21,13 @@ use crate::{
         replica::{Effect, FeatureLevel, LoggedPublish, Replica, apply::CommandContext},
         spools::{Block, SpoolId},
     },
-    time::{ClusterTime, WallTime},
+    time::WallTime,
 };
 
 /// A step ends once its copies have this size.
 const STEP_BYTES: u64 = 256 * 1024;
 /// No step is taken while the backlog has this many messages, since live ones wait behind them.
 const BACKLOG_MESSAGES: u64 = 4_096;
-/// The limit of [`RetainedSend::fetched`], which keeps its snapshot record below 1 MiB.
-const MAX_FETCHED: usize = 65_536;
 
 /// The progress of one bridge through the retained messages of its space. Stored by the position of its fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -40,9 +36,6 @@ pub(in crate::state::replica) struct RetainedSend {
     after: Option<TopicName>,
     /// Filters that the bridge had before, so the remote has their values.
     former_filters: Vec<TopicFilter>,
-    /// Hashes of the topics whose values the bridge may have fetched. Only a new bridge knows them: with `None`, that is every
-    /// topic of an inbound filter. The remote may have a newer value of such a topic, so it gets no copy.
-    fetched: Option<OrdSet<u64>>,
 }
 
 impl Replica {
@@ -79,10 +72,7 @@ impl Replica {
         let old = old.filter(|old| old.settings.target.is_bridge());
         let send = match old {
             _ if !new.settings.target.is_bridge() => None,
-            None => Some(RetainedSend {
-                fetched: Some(OrdSet::new()),
-                ..RetainedSend::default()
-            }),
+            None => Some(RetainedSend::default()),
             Some(old) if old.settings.filters == new.settings.filters => return,
             Some(old) => {
                 let mut former_filters = old.settings.filters.clone();
@@ -128,38 +118,28 @@ impl Replica {
         Ok(())
     }
 
-    /// Handles a new retained message that apply does not give to spools. `client` is `None` for the API, which bridges publish through.
+    /// Copies a client's retained message whose shard did not know a bridge or its filter yet, since the send may have passed the topic.
     pub(super) fn note_unspooled_value(
         &mut self,
         step: &mut CommandContext<'_>,
         (message, body): (&LoggedPublish, &Body),
         client: Option<&SessionKey>,
     ) {
-        if self.level < FeatureLevel::RELEASE_0_7 {
+        let Some(client) = client.filter(|_| self.level >= FeatureLevel::RELEASE_0_7) else {
             return;
-        }
+        };
         let topic = message.topic.as_str();
         let integrations = self.integrations.of_space(&message.space).iter();
         let bridges =
             integrations.filter(|one| one.settings.target.is_bridge() && one.takes(topic));
         for spool in Vec::from_iter(bridges.map(|one| one.spool)) {
-            if let Some(client) = client {
-                // The publisher's shard did not know the bridge or its filter yet, and the send may have passed the topic.
-                let at = self.integrations.wall_clock();
-                let copy = IntegrationRecord {
-                    device: client.principal.actor.device(),
-                    client_id: &client.client_id.0,
-                    ..self.copy_of((topic, body, message.qos), at)
-                }
-                .or_keyed_by(self.level, None);
-                self.append_to_spool(step, spool, &copy.to_block(self.clock.time));
-            } else if let Some(send) = self.retained_sends.get_mut(&spool)
-                && send.after.as_ref() < Some(&message.topic)
-                && let Some(fetched) = &mut send.fetched
-            {
-                fetched.insert(hash(topic));
-                send.fetched.take_if(|all| all.len() > MAX_FETCHED);
+            let copy = IntegrationRecord {
+                device: client.principal.actor.device(),
+                client_id: &client.client_id.0,
+                ..self.copy_of((topic, body, message.qos), self.integrations.wall_clock())
             }
+            .or_keyed_by(self.level, None);
+            self.append_to_spool(step, spool, &copy.to_block(self.clock.time));
         }
     }
 
@@ -193,10 +173,8 @@ impl Replica {
         }
         let mut former = bridge.clone();
         former.settings.filters.clone_from(&send.former_filters);
-        let may_be_fetched = |topic: &str| {
-            inbound.iter().any(|filter| filter.matches(topic))
-                && (send.fetched.as_ref()).is_none_or(|all| all.contains(&hash(topic)))
-        };
+        // The remote may have a newer value of such a topic, and the two would swap.
+        let may_be_fetched = |topic: &str| inbound.iter().any(|filter| filter.matches(topic));
         let values = self.retained.of_space(bridge.space);
         let mut unvisited = values.under("", send.after.as_ref().map(TopicName::as_str));
         let (mut data, mut records, mut last) = (Vec::new(), 0, None);
@@ -237,8 +215,8 @@ impl Replica {
     ) -> IntegrationRecord<'a> {
         let (mut wall, mut cluster) = (at, self.clock.time);
         if let Some(expiry) = body.expiry() {
-            let interval = u64::from(expiry.seconds.max(1)) * 1_000;
-            cluster = ClusterTime(expiry.at.0.saturating_sub(interval));
+            cluster = expiry.published();
+            let interval = expiry.at.0 - cluster.0;
             // A message of an earlier release has no deadline by the wall clock.
             let (later, millis) = match expiry.wall {
                 WallTime(0) => (at, self.clock.time.0.saturating_sub(cluster.0)),
@@ -264,8 +242,4 @@ impl Replica {
             ..IntegrationRecord::default()
         }
     }
-}
-
-fn hash(topic: &str) -> u64 {
-    SipHasher13::new().hash(topic.as_bytes())
 }

@@ -165,7 +165,7 @@ impl Replica {
         will: &StoredWill,
         now: ClusterTime,
     ) {
-        if self.allows_will(key, will) || self.reports_lockout(key, credential, will) {
+        if self.allows_will(key, will) || self.reports_lockout(key, will) {
             self.publish_allowed_will(step, key, credential, will, now);
         }
     }
@@ -176,15 +176,14 @@ impl Replica {
             .is_none_or(|rules| rules.allows_publish(will.topic.as_str(), flags))
     }
 
-    /// Whether a will is the bare state `0` of a bridge whose login was revoked. Without it, a site that is locked out would seem
-    /// connected forever.
-    fn reports_lockout(&self, key: &SessionKey, credential: Credential, will: &StoredWill) -> bool {
+    /// Whether a will is the bare state `0` of a bridge, which outlasts a revocation of its login or rule. Without it, a site that is
+    /// locked out would seem connected forever.
+    fn reports_lockout(&self, key: &SessionKey, will: &StoredWill) -> bool {
         self.level >= FeatureLevel::RELEASE_0_7
             && will.is_retained
             && *will.body.payload == *b"0"
             && will.body.metadata.is_none()
             && will.topic.as_str() == origin::state_topic(&key.client_id.0)
-            && !self.catalog.is_login_allowed(&key.principal, credential)
             && self.has_owner(key.principal.space, &will.topic)
     }
 
@@ -197,7 +196,7 @@ impl Replica {
         now: ClusterTime,
     ) {
         if !self.catalog.is_login_allowed(&key.principal, credential)
-            && !self.reports_lockout(key, credential, will)
+            && !self.reports_lockout(key, will)
         {
             return;
         }
