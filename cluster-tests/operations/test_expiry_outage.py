@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from integrations.servers.mosquitto import Mosquitto
-from support.admin import number_of
 from support.client5 import Client5
 from support.cluster import Cluster, binary
 from support.packets import Login, Will
@@ -19,7 +18,7 @@ WAIT = 30
 HOUR = 3_600
 # Longer than it takes to store the messages and to restart, so that the cluster clock alone does not end it.
 SHORT = 8
-CLOCK, FIRST_MINUTE = "mainstay_cluster_clock_seconds", 75
+FIRST_SECONDS = 3
 PERSISTENT = {"clean": False, "session_expiry": 24 * HOUR}
 READERS = {"queue": "doors/#", "group": "$share/workers/doors/#"}
 
@@ -177,6 +176,20 @@ def test_a_clock_that_is_behind_at_boot_never_lengthens_an_interval(tmp_path):
             assert messages[b"lasting"] <= HOUR - 2
 
 
+def test_the_correction_of_a_clock_that_was_behind_at_boot_costs_no_later_message(tmp_path):
+    offset = tmp_path / "offset"
+    with shiftable(1, offset) as cluster:
+        doors = Doors.of(cluster)
+        restart_with(cluster, offset, -2 * HOUR)
+        pass_time(1)
+        doors.publish("command", HOUR)
+        offset.write_text("0")
+        # The node reads its wall clock several times a second.
+        pass_time(2)
+        for messages in doors.received().values():
+            assert list(messages) == [b"command"]
+
+
 @pytest.mark.long
 def test_a_node_whose_clock_jumps_in_a_running_cluster_loses_nothing(tmp_path):
     offset = tmp_path / "offset"
@@ -184,9 +197,8 @@ def test_a_node_whose_clock_jumps_in_a_running_cluster_loses_nothing(tmp_path):
         cluster.environment = os.environ | {"TIME_OF_DAY_OFFSET_FILE": str(offset)}
         cluster.restart(0, signal.SIGTERM)
         doors = Doors.of(cluster)
-        # A node cannot tell whether the messages of its first minute preceded its start.
-        started = number_of(cluster.nodes[0], CLOCK)
-        until("the start is over", lambda: number_of(cluster.nodes[0], CLOCK) > started + FIRST_MINUTE, 4 * FIRST_MINUTE, 1)
+        # A node cannot tell whether the messages of its first seconds preceded its start.
+        pass_time(FIRST_SECONDS)
         doors.publish("command", HOUR)
         offset.write_text(str(2 * HOUR))
         until("the skew is noticed", lambda: "one of the two clocks is wrong" in cluster.output(), WAIT)

@@ -56,6 +56,8 @@ LONG_INTEGRATION_LOADS = {"data_group_changes": EXCLUSIVE}
 FIRST_TIER_BUILD = 'CARGO_BUILD_BUILD_DIR="$TARGET" cargo build $LOCKED --release --target-dir "$TARGET/first"'
 # The files of cluster-tests/access that need only pytest.
 FIRST_TIER_ACCESS = [f"cluster-tests/access/test_{name}.py" for name in ("users", "permissions", "groups")]
+# The files of cluster-tests/mqtt that need Mosquitto or strace, and so are not in the first tier.
+MQTT_TOOLS = [f"cluster-tests/mqtt/v5/test_{name}.py" for name in ("unsent_expired", "slow_clock_steps")]
 # Optimization would take longer than it saves. The job `clippy` sets LINT_CORE. `.ci/run` sets it for the first tier too, which
 # otherwise needs no Clippy, so that both share one build.
 CORE_BUILD = (
@@ -188,7 +190,7 @@ def first_tier(is_long: bool) -> list[Job]:
         cargo("sim-build", "sim", f"{FIRST_TIER_BUILD} --workspace --bin sim", "release"),
         Job("sim", "sim", f'"$TARGET/first/release/sim" --seeds "{seeds}"', BUSY, ("sim-build",)),
         # Its longest handover waits for 2,000 commits, which beside other jobs can exceed the broker's limit of 5 minutes.
-        suite("mqtt", EXCLUSIVE if is_long else BUSY, "cluster-tests/mqtt"),
+        suite("mqtt", EXCLUSIVE if is_long else BUSY, "cluster-tests/mqtt", *(f"--ignore {path}" for path in MQTT_TOOLS)),
         suite("permissions", LIGHT, *FIRST_TIER_ACCESS),
         suite("durability", LIGHT, "cluster-tests/durability"),
     ]
@@ -271,6 +273,7 @@ def suites(is_long: bool) -> list[Job]:
         Job("api-descriptors", "api", descriptors, LIGHT, ("python", "test-build")),
         suite("access", "access", access, HEAVY if is_long else BUSY, "packages", "released-binary"),
         suite("devices", "clients", f"{PYTEST} cluster-tests/devices", HEAVY, "released-binary"),
+        suite("expiry", "operations", f"{PYTEST} {' '.join(MQTT_TOOLS)}", BUSY, "packages"),
         suite("operations", "operations", f"{PYTEST} cluster-tests/operations", BUSY, "packages"),
         suite("console", "console", 'PYTHONPATH=cluster-tests "$PYTHON" cluster-tests/console/run.py', HEAVY, "npm", "browser"),
         *(suite(f"monitoring-{name}", "monitoring", f"{PYTEST} cluster-tests/monitoring/test_{name}.py", LIGHT, "packages")

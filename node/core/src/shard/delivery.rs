@@ -281,12 +281,12 @@ impl Shard {
                 payload,
                 expiry: expiry.map(|seconds| Expiry::new(self.cluster.message_time(now), seconds)),
             };
-            // The write buffer waits for the lease, and nothing expires in it.
+            // Nothing expires in the write buffer, which waits for the lease or for a client that does not read.
             let awaits_lease = expiry.is_some() && self.cluster.is_paused(now);
             if awaits_lease {
                 self.schedule.was_paused = true;
             }
-            let outcome = match is_backed_up || awaits_lease {
+            let outcome = match is_backed_up || awaits_lease || is_blocked && expiry.is_some() {
                 true => outbound.send_later(&encoded, &mut packet.shared_head),
                 false => outbound.send(&encoded, &mut packet.shared_head, &mut self.buffers),
             };

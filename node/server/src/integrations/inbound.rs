@@ -112,6 +112,7 @@ impl LocalNode for Inbound {
             };
             // A record of an earlier level cannot say that it has expired, so a bridge would pass it on.
             if message.is_history() && !self.has_level_11() {
+                self.count_dropped(&message.topic, &"it has expired");
                 return Ok(());
             }
             let mut submission = self.submission(message, expiry);

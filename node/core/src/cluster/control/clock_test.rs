@@ -291,10 +291,10 @@ fn a_short_restart_makes_no_deadline_early_and_the_wall_clock_judges_what_it_set
 }
 
 #[test]
-fn a_new_incarnation_counts_as_interrupted_until_beyond_the_next_step() {
+fn a_new_incarnation_counts_as_interrupted_until_the_latest_stored_message() {
     let mut world = raised(1, None);
     world.advance(59_000);
-    let dated = world.nodes[0].control.cluster_time(world.now).unwrap();
+    let dated = world.nodes[0].control.state().latest_publish();
     world.clear();
     restart(&mut world, 0);
     world.advance(1_000);
@@ -305,6 +305,7 @@ fn a_new_incarnation_counts_as_interrupted_until_beyond_the_next_step() {
     let served = events().position(|event| matches!(event, ShardEvent::Serve(_)));
     assert!(told.unwrap() < served.unwrap());
     let until = estimates(&world)[0].interrupted_until;
+    assert_eq!(until, dated + crate::limits::DEADLINE_RESOLUTION);
     world.advance(200_000);
     assert_eq!(estimates(&world)[0].interrupted_until, until);
 }

@@ -33,6 +33,10 @@ const MAX_PURGES: usize = 8;
 /// costs a log entry.
 const MIN_CLOCK_STEP: Duration = Duration::from_secs(1);
 
+/// The longest time between two steps while stored messages are recent. A restart loses the time since the last step, which only the
+/// wall clock then counts.
+const STORING_CLOCK_STEP: Duration = Duration::from_secs(5);
+
 /// The leader's duties, and how long this node has served.
 #[derive(Debug, Default)]
 pub(super) struct LeaderDuties {
@@ -232,9 +236,17 @@ impl LeaderDuties {
             // The time of a session that has lost its connection begins with the next step.
             _ if state.awaits_step() => MIN_CLOCK_STEP,
             // Streams drop old records at each step.
-            _ => (state.streams().retention_interval()).map_or(CLOCK_STEP, |wanted| {
-                wanted.clamp(MIN_CLOCK_STEP, CLOCK_STEP)
-            }),
+            _ => {
+                let latest = state.latest_publish();
+                let is_recent = latest.0 > 0 && state.time() < Some(latest + 2 * CLOCK_STEP);
+                let longest = if is_recent {
+                    STORING_CLOCK_STEP
+                } else {
+                    CLOCK_STEP
+                };
+                (state.streams().retention_interval())
+                    .map_or(longest, |wanted| wanted.clamp(MIN_CLOCK_STEP, longest))
+            }
         }
     }
 
@@ -296,8 +308,15 @@ impl LeaderDuties {
                 // No message has a deadline by the wall clock yet.
                 return known.interrupted_until;
             }
-            // Estimates may have run until the next step was due, during its commit, and for one more lease.
-            time + CLOCK_STEP + 2 * timing.down_after
+            if state.data_groups().iter().next().is_some() {
+                // Estimates may have run until the next step was due, during its commit, and for one more lease.
+                time + CLOCK_STEP + 2 * timing.down_after
+            } else if state.nodes().nth(1).is_none() {
+                state.latest_publish() + DEADLINE_RESOLUTION
+            } else {
+                // The messages of other nodes may be on their way to the log.
+                time.max(state.latest_publish()) + timing.stall_after
+            }
         } else if missed.is_none() && before.since(time) <= DEADLINE_RESOLUTION {
             return known.interrupted_until;
         } else if state.nodes().nth(1).is_none() {

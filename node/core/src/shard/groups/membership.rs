@@ -31,7 +31,7 @@ pub(super) struct Membership {
     last_number: u32,
     /// The items of envelopes, without those that were sent.
     waiting: VecDeque<(Channel, Bytes)>,
-    /// [`MessageTime::interrupted_until`] when the waiting records began to wait.
+    /// [`MessageTime::interrupted_until`] when the client became a member.
     interrupted_until: Option<ClusterTime>,
     unacked: VecDeque<(PacketId, Channel, u64)>,
     /// Acknowledged records whose results may still be buffered, each with the number of the next packet; see [`super::held_members`].
@@ -270,7 +270,7 @@ impl Membership {
         output: &mut Output<'_>,
     ) -> DeliveredCounts {
         // The consumer has judged the records by its wall clock, and can withhold them. This node's could only drop them, so it
-        // judges only those that have waited here through an interruption.
+        // judges them only after an interruption of this connection, through which they may have waited here or on a link.
         let before = *self.interrupted_until.get_or_insert(time.interrupted_until);
         let is_interrupted =
             before != time.interrupted_until || before == MessageTime::STILL_INTERRUPTED;
@@ -308,7 +308,6 @@ impl Membership {
             }
             self.waiting.pop_front();
         }
-        self.interrupted_until.take_if(|_| self.waiting.is_empty());
         counts
     }
 }

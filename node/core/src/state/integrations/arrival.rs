@@ -71,10 +71,15 @@ impl<'a> IntegrationRecord<'a> {
             wall: self.received_at(),
             interrupted_until,
         };
-        Expiry::new(arrival, seconds).remaining(MessageTime {
+        let now = MessageTime {
             interrupted_until,
             ..now
-        })
+        };
+        match Expiry::new(arrival, seconds).remaining(now) {
+            // The stream still has the message, so the replay need not wait for the clocks to agree.
+            Remaining::Withheld if self.replay().is_some() => Remaining::Expired,
+            remaining => remaining,
+        }
     }
 }
 

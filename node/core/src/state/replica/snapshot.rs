@@ -136,6 +136,8 @@ enum Record {
     BackupFollower(super::BackupFollower),
     /// Absent before [`FeatureLevel::RELEASE_0_7`].
     RetainedSend(spools::SpoolId, super::apply::RetainedSend),
+    /// Likewise.
+    LatestPublish(crate::time::ClusterTime),
 }
 
 impl Replica {
@@ -367,6 +369,9 @@ impl Replica {
         std::iter::once(Record::Applied(self.applied))
             .chain(level)
             .chain(clock)
+            .chain(
+                (self.latest_publish.0 > 0).then_some(Record::LatestPublish(self.latest_publish)),
+            )
             .chain(limits)
             .chain(session_limits)
             .chain(versions)

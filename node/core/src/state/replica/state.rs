@@ -50,6 +50,8 @@ pub struct Replica {
     pub(super) clock: Clock,
     /// Only for this node's estimate of the clock, so snapshots do not have it.
     pub(super) last_clock_reset: ClusterTime,
+    /// See [`Self::latest_publish`].
+    pub(super) latest_publish: ClusterTime,
     pub(super) catalog: Catalog,
     pub(super) operations: Operations,
     pub(super) tokens: Tokens,

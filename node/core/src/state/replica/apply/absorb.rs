@@ -49,6 +49,7 @@ impl Replica {
             Some(store) => (store.applied < group.reported).then_some(LossCause::Behind),
         };
         let mut store = store.unwrap_or_default();
+        self.note_publish(store.latest_publish);
         let copies: BTreeMap<_, _> = store.store.statuses(&store.spools).collect();
         store.finish_relay(group, &own, Relayed::Limits(self.spools.limits()));
 

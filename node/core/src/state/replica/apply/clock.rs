@@ -26,6 +26,17 @@ impl Replica {
         self.last_clock_reset
     }
 
+    /// No stored message that may expire was published later, except in a data group. That can be a minute beyond the last step.
+    pub(crate) fn latest_publish(&self) -> ClusterTime {
+        self.latest_publish
+    }
+
+    pub(super) fn note_publish(&mut self, at: ClusterTime) {
+        if self.level >= FeatureLevel::RELEASE_0_7 {
+            self.latest_publish = self.latest_publish.max(at);
+        }
+    }
+
     pub(super) fn raise_level(
         &mut self,
         step: &mut CommandContext<'_>,

@@ -226,7 +226,8 @@ impl Replica {
         body: &Body,
         effects: &mut Vec<Effect>,
     ) {
-        if body.expiry().is_some() {
+        if let Some(expiry) = body.expiry() {
+            self.note_publish(expiry.published());
             effects.push(Effect::DeadlineStored);
         }
         let mut connected = 0;

@@ -275,6 +275,12 @@ impl Replica {
                     && self.retained_sends.insert(spool, send).is_none(),
                 "a send of retained messages needs its feature level, and is the only one of an integration",
             )?,
+            Record::LatestPublish(at) => check(
+                self.level >= FeatureLevel::RELEASE_0_7
+                    && at.0 > 0
+                    && std::mem::replace(&mut self.latest_publish, at).0 == 0,
+                "the time of the latest publish needs its feature level, and has one record",
+            )?,
             Record::End => {
                 if self.level >= FeatureLevel::RELEASE_0_4 {
                     self.persistent_sessions.share_by_login();
