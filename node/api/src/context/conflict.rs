@@ -125,7 +125,9 @@ pub(crate) fn of_stream(conflict: Conflict, edit: &StreamEdit) -> Status {
         (Conflict::NotFound, Update { space, name, .. } | Delete { space, name }) => {
             no_stream(*space, name)
         }
-        (Conflict::NotFound, SetPosition { name, .. }) => no_position(name),
+        (Conflict::NotFound, SetPosition { name, .. } | SetPositionSince { name, .. }) => {
+            no_position(name)
+        }
         (Conflict::TooMany, SetPosition { .. } | SetPositionSince { .. }) => {
             Status::failed_precondition(format!(
                 "reader: limit reached: at most {STREAM_POSITIONS} stored positions for a stream, and {LOGIN_POSITIONS} for a login"

@@ -127,8 +127,8 @@ pub(crate) fn remedy(
         ),
         StallCause::Paused => ("it is paused", "resume it", "resume"),
         StallCause::Failing if is_link_down => (
-            "the other broker cannot be reached, or confirms nothing",
-            "check the link, and whether that broker holds its publishers; the integration's status has the error",
+            "the other broker cannot be reached, refuses the login, or confirms nothing",
+            "read the error in its status, and check the link and that broker",
             "status",
         ),
         StallCause::Failing => (

@@ -11,23 +11,18 @@ const DRIFT: u64 = 2_000;
 pub(crate) struct Site {
     pub state_topic: TopicName,
     /// When the bridge's count of milliseconds was 0, if its fastest message took no time.
-    start: Moment,
+    start: Option<Moment>,
     /// When `start` was last corrected.
     corrected: Moment,
 }
 
 impl Site {
-    pub(crate) fn new(state_topic: TopicName, now: Moment) -> Self {
+    pub(crate) fn new(state_topic: TopicName) -> Self {
         Self {
             state_topic,
-            start: now,
-            corrected: now,
+            start: None,
+            corrected: Moment::default(),
         }
-    }
-
-    /// The CONNACK leaves now, and the bridge counts from its arrival.
-    pub(crate) fn handle_accepted(&mut self, now: Moment) {
-        (self.start, self.corrected) = (now, now);
     }
 
     /// How long a message has waited in sockets and on the link. `sent` is [`crate::protocol::origin::SiteOrigin::sent`].
@@ -35,8 +30,10 @@ impl Site {
         let drift = now.0.saturating_sub(self.corrected.0) / DRIFT;
         self.corrected.0 += drift * DRIFT;
         let latest = now.0.saturating_sub(sent);
-        self.start.0 = latest.min(self.start.0 + drift);
-        Moment(latest).since(self.start)
+        // The first message is the bridge's state. The CONNACK cannot be the start, since its own delay would count forever.
+        let start = (self.start).map_or(latest, |start| latest.min(start.0 + drift));
+        self.start = Some(Moment(start));
+        Duration::from_millis(latest - start)
     }
 }
 
@@ -47,8 +44,9 @@ mod tests {
     #[test]
     fn a_wait_counts_and_the_drift_of_a_clock_does_not() {
         const DAY: u64 = 86_400_000;
-        let mut site = Site::new(TopicName::new("t").unwrap(), Moment(1_000));
+        let mut site = Site::new(TopicName::new("t").unwrap());
         let mut transit = |now, sent| site.transit(Moment(now), sent).as_secs();
+        assert_eq!(transit(1_000, 0), 0);
         assert_eq!(transit(1_100, 50), 0);
         assert_eq!(transit(21_500, 100), 20);
         assert_eq!(transit(21_600, 20_590), 0);

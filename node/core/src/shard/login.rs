@@ -155,7 +155,7 @@ impl Shard {
         if let (Some(will), Some(connection)) = (&site_will, self.connections.get_mut(conn.slot))
             && let Some(mqtt5) = connection.outbound.writer.mqtt5()
         {
-            mqtt5.site = Some(Box::new(Site::new(will.topic.clone(), now)));
+            mqtt5.site = Some(Box::new(Site::new(will.topic.clone())));
         }
         let will = login.will.filter(|_| site_will.is_none()).and_then(|will| {
             self.check_will(conn.slot, &key.principal, &will)
@@ -297,9 +297,6 @@ impl Shard {
     /// Accepts a client that has its session; `session_present`: the session was there before [MQTT-3.2.2-2].
     pub(super) fn start_serving_client(&mut self, now: Moment, slot: u32, session_present: bool) {
         let origins = self.origin_response(now, slot);
-        if let Some(site) = self.site_mut(slot) {
-            site.handle_accepted(now);
-        }
         let Some(connection) = self.connections.get_mut(slot) else {
             return;
         };
@@ -323,6 +320,9 @@ impl Shard {
         self.arm_timer(now, slot);
         if self.cluster.is_draining() {
             self.close_in_order(now, slot, CloseReason::Drain);
+        } else if origins.is_some() {
+            // The rules or the feature level may have changed during the claim.
+            self.renegotiate_origins(now, slot);
         }
     }
 

@@ -3,6 +3,7 @@
 use std::num::NonZeroU32;
 
 use mainstay_core::{
+    ids::ClientId,
     protocol::{
         body::BodyRef,
         codec::{
@@ -194,10 +195,12 @@ impl Remote {
         origins: &RemoteOrigins,
         qos: QoS,
     ) -> Option<PacketId> {
-        let RemoteOrigins::Accepted { clock_difference } = *origins else {
+        let (RemoteOrigins::Accepted { clock_difference }, Some(origin::Response::Accepted(clock))) =
+            (origins, connection.origins())
+        else {
             return None;
         };
-        let ahead = Some(clock_difference).filter(|seconds| *seconds != 0);
+        let ahead = Some(*clock_difference).filter(|seconds| *seconds != 0);
         let text = ahead.map(|seconds| seconds.to_string());
         let property = text.as_deref().map(|text| {
             (
@@ -205,7 +208,25 @@ impl Remote {
                 Value::Pair(origin::CLOCK_DIFFERENCE, text),
             )
         });
-        let properties = encode_properties(property).expect("a number is short enough");
+        // The center measures the transit of later messages against that of the first.
+        let origin = (qos != QoS::AtMostOnce).then(|| {
+            let origin = origin::SiteOrigin {
+                at: clock,
+                serial: 0,
+                source: 0,
+                kind: origin::MessageKind::Live,
+                client_id: ClientId(self.client_id.as_str().into()),
+                sent: Some(0),
+            };
+            origin.to_string()
+        });
+        let origin = (origin.as_deref()).map(|text| {
+            (
+                PropertyId::UserProperty,
+                Value::Pair(origin::PROPERTY, text),
+            )
+        });
+        let properties = encode_properties(property.into_iter().chain(origin)).ok()?;
         let state = OutgoingMessage {
             topic: &[self.state_topic.as_str()],
             qos,
