@@ -342,7 +342,14 @@ def check_target(cluster, part, target, report, targets):
     if "messages" in target:
         call(cluster, "POST", f"/integrations/{target['id']}:resume", {})
         drain(cluster, target["id"], report, what)
-        compare_messages(report, what, part, target["messages"], targets.bridged[target["login"][1]])
+        # A bridge subtracts the time since the archive was made, so only the other messages are exact.
+        got = targets.bridged[target["login"][1]]
+        intervals = {row[2]: part["shapes"][row[3]].get("expiry") for row in target["messages"]}
+        lasting = [row for row in target["messages"] if not intervals[row[2]]]
+        compare_messages(report, what, part, lasting, [one for one in got if "expiry" not in one.properties])
+        left = {mark(one.payload): one.properties["expiry"] for one in got if "expiry" in one.properties}
+        is_aged = all(0 < seconds < intervals[payload] - DRIFT for payload, seconds in left.items())
+        report.same(f"{what}: the longest intervals arrive, less their wait", bool(left) and is_aged, True)
     else:
         call(cluster, "POST", f"/integrations/{target['id']}:test", {})
     report.same(
