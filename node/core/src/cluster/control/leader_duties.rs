@@ -33,7 +33,7 @@ const MAX_PURGES: usize = 8;
 /// costs a log entry.
 const MIN_CLOCK_STEP: Duration = Duration::from_secs(1);
 
-/// The longest time between two steps while stored messages are recent. A restart loses the time since the last step, which only the
+/// The longest time between two steps while stored messages with an expiry are recent. A restart loses the time since the last step, which only the
 /// wall clock then counts.
 const STORING_CLOCK_STEP: Duration = Duration::from_secs(5);
 

@@ -42,6 +42,7 @@ impl Shard {
             }
             unacked.share_with_groups(connection.epoch);
             let membership = self.groups.memberships.entry(slot).or_default();
+            (membership.interrupted_until).get_or_insert(self.cluster.clock.interrupted_until);
             let (space, catalog) = (connection.key.principal.space, self.cluster.catalog());
             membership.ack_timeout = catalog.and_then(|catalog| catalog.group_ack_timeout(&space));
             let join = Box::new(GroupJoin {

@@ -32,7 +32,7 @@ pub(super) struct Membership {
     /// The items of envelopes, without those that were sent.
     waiting: VecDeque<(Channel, Bytes)>,
     /// [`MessageTime::interrupted_until`] when the client became a member.
-    interrupted_until: Option<ClusterTime>,
+    pub(super) interrupted_until: Option<ClusterTime>,
     unacked: VecDeque<(PacketId, Channel, u64)>,
     /// Acknowledged records whose results may still be buffered, each with the number of the next packet; see [`super::held_members`].
     unconfirmed: VecDeque<(u64, Channel, u64)>,

@@ -63,6 +63,8 @@ impl<'a> IntegrationRecord<'a> {
             Some(seconds) => seconds,
         };
         let (cluster, interrupted_until) = match self.arrival {
+            // A starting node does not know how late a stream's messages were published.
+            Some(arrival) if self.replay().is_some() => (arrival.cluster, arrival.cluster),
             Some(arrival) => (arrival.cluster, now.interrupted_until),
             None => (known_since, known_since),
         };

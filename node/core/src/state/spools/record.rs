@@ -117,6 +117,14 @@ impl<'a> SpoolRecord<'a> {
         bytes.split_at_checked(length.checked_add(4)?)
     }
 
+    /// The time of an encoded record, if it has an expiry.
+    #[inline]
+    pub(crate) fn published_if_expiring(record: &[u8]) -> Option<ClusterTime> {
+        let (flags, rest) = record.get(4..)?.split_first()?;
+        let time = rest.first_chunk().filter(|_| flags & HAS_EXPIRY != 0)?;
+        Some(ClusterTime(u64::from_le_bytes(*time)))
+    }
+
     /// What follows the first `count` records of `data`.
     pub(crate) fn skip(data: &Bytes, count: u64) -> Bytes {
         let rest = (0..count).try_fold(&**data, |rest, _| Some(Self::split(rest)?.1));
@@ -183,7 +191,7 @@ fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     Some(*bytes)
 }
 
-/// Encoded records, which apply does not look into. Stored by the position of its fields.
+/// Encoded records. Stored by the position of its fields.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Block {
     pub data: Bytes,

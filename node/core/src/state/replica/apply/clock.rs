@@ -3,16 +3,20 @@
 //! A step of the clock names the reading at which it began, and does nothing if the clock shows something else now. So
 //! no time counts twice, whichever node proposed the step and however late it is applied.
 
+use std::sync::Arc;
+
 use crate::{
     ids::ResourceId,
     limits::{BEGIN_BATCH, CLOCK_STEP, CLOCK_STEP_MOST, EXPIRY_BATCH, SWEEP_BATCH},
     state::{
+        integrations::{Integration, IntegrationRecord},
         persistent_sessions::SessionNumber,
         replica::{
             ApplyBug, FeatureLevel, Outcome, Replica,
             apply::{CommandContext, group_lifetime::EndCause},
             clock::LegacyEnd,
         },
+        spools::{Block, SpoolId, SpoolRecord},
     },
     time::{ClusterTime, WallTime},
 };
@@ -26,7 +30,7 @@ impl Replica {
         self.last_clock_reset
     }
 
-    /// No stored message that may expire was published later, except in a data group. That can be a minute beyond the last step.
+    /// No stored message that expires was published later, except in a data group or stream. That can be a minute beyond the last step.
     pub(crate) fn latest_publish(&self) -> ClusterTime {
         self.latest_publish
     }
@@ -35,6 +39,35 @@ impl Replica {
         if self.level >= FeatureLevel::RELEASE_0_7 {
             self.latest_publish = self.latest_publish.max(at);
         }
+    }
+
+    /// Streams and archives deliver a message whatever its expiry, so their blocks are not read.
+    pub(super) fn note_expiring_records(&mut self, spool: SpoolId, block: &Block) {
+        let mut rest = &block.data[..];
+        let records = std::iter::from_fn(|| {
+            let (record, after) = SpoolRecord::split(rest)?;
+            rest = after;
+            Some(record)
+        });
+        let has_subscribers = |one: &Arc<Integration>| one.settings.target.has_subscribers();
+        let latest = if spool.is_of_stream() {
+            None
+        } else if !spool.is_of_integration() {
+            records.filter_map(SpoolRecord::published_if_expiring).max()
+        } else if self
+            .integrations
+            .of_spool(spool.backlog())
+            .is_some_and(has_subscribers)
+        {
+            let records = records.filter_map(IntegrationRecord::decode);
+            let expiring = records.filter(|record| record.body.expiry.is_some());
+            expiring
+                .filter_map(|record| Some(record.arrival?.cluster))
+                .max()
+        } else {
+            None
+        };
+        self.note_publish(latest.unwrap_or_default());
     }
 
     pub(super) fn raise_level(

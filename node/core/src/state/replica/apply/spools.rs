@@ -39,9 +39,8 @@ impl Replica {
             step.count_dropped(DropReason::SessionEnded, block.records.into());
             return Outcome::Unchanged;
         };
-        // Apply does not look into a block, so any of its records may expire.
-        self.note_publish(block.time);
         let spool = partition.spool;
+        self.note_expiring_records(spool, block);
         let owners = Owners {
             catalog: &self.catalog,
             groups: &self.groups,
