@@ -273,7 +273,7 @@ def suites(is_long: bool) -> list[Job]:
         Job("api-descriptors", "api", descriptors, LIGHT, ("python", "test-build")),
         suite("access", "access", access, HEAVY if is_long else BUSY, "packages", "released-binary"),
         suite("devices", "clients", f"{PYTEST} cluster-tests/devices", HEAVY, "released-binary"),
-        suite("expiry", "operations", f"{PYTEST} {' '.join(MQTT_TOOLS)}", BUSY, "packages"),
+        suite("expiry", "clients", f"{PYTEST} {' '.join(MQTT_TOOLS)}", BUSY, "packages"),
         suite("operations", "operations", f"{PYTEST} cluster-tests/operations", BUSY, "packages"),
         suite("console", "console", 'PYTHONPATH=cluster-tests "$PYTHON" cluster-tests/console/run.py', HEAVY, "npm", "browser"),
         *(suite(f"monitoring-{name}", "monitoring", f"{PYTEST} cluster-tests/monitoring/test_{name}.py", LIGHT, "packages")
