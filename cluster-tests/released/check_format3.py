@@ -16,6 +16,7 @@ from mqtt5 import connect
 V1 = "/mainstay/v1"
 FOR_EVER = 300_000_000  # seconds for which the check keeps a session that it has resumed
 DRIFT = 3600  # seconds by which a long interval may differ: the cluster's clock runs while data is made and checked
+ARCHIVE_AGE = time.time() - 1_796_000_000  # seconds: no archive was made before the end of November 2026
 DEADLINES = 150  # seconds to wait for what was about to expire
 
 
@@ -348,8 +349,10 @@ def check_target(cluster, part, target, report, targets):
         lasting = [row for row in target["messages"] if not intervals[row[2]]]
         compare_messages(report, what, part, lasting, [one for one in got if "expiry" not in one.properties])
         left = {mark(one.payload): one.properties["expiry"] for one in got if "expiry" in one.properties}
-        is_aged = all(0 < seconds < intervals[payload] - DRIFT for payload, seconds in left.items())
-        report.same(f"{what}: the longest intervals arrive, less their wait", bool(left) and is_aged, True)
+        unaged = [payload for payload, seconds in left.items() if not 0 < seconds < intervals[payload] - DRIFT]
+        report.same(f"{what}: messages whose wait was not subtracted", unaged, [])
+        due = {row[2] for row in target["messages"] if row[-1] != "may" and (intervals[row[2]] or 0) > ARCHIVE_AGE}
+        report.same(f"{what}: missing messages with time left", due - left.keys(), set())
     else:
         call(cluster, "POST", f"/integrations/{target['id']}:test", {})
     report.same(
