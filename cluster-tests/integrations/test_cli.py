@@ -650,6 +650,7 @@ def test_metrics_follow_an_integration_until_it_is_deleted(cluster, broker, hook
     expected = {
         "backlog_messages": 0, "backlog_bytes": 0, "backlog_limit_bytes": 2 * MIB, "backlog_age_seconds": 0, "dead_letters": 1,
         "failing": 0, "paused": 0, "delivered_total": 2, "filtered_total": 0, "dead_lettered_total": 1, "dropped_total": 0,
+        "expired_total": 0,
     }
     assert metrics(integration) == expected
     labels = f'integration="{integration.id}",name="{name}",resource="{broker.id}"'
