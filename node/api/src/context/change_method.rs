@@ -132,6 +132,6 @@ mod tests {
             assert!(kinds.contains(&fields[0].name()), "{name}");
             count += 1;
         }
-        assert_eq!(count, 7 * 3 + 4 + 10 + 11 + 7);
+        assert_eq!(count, 7 * 3 + 4 + 11 + 11 + 7);
     }
 }

@@ -162,7 +162,11 @@ impl ClusterService for ClusterHandler {
         request: Request<EvacuateNodesRequest>,
     ) -> Result<Response<EvacuateNodesResponse>, Status> {
         let control = for_caller(&self.node.control);
-        let work = members::evacuate(&control, &self.node.raft, request.get_ref());
+        let work = Box::pin(members::evacuate(
+            &control,
+            &self.node.raft,
+            request.get_ref(),
+        ));
         self.as_admin(&request, &request.get_ref().nodes.join(","), work)
             .await
     }

@@ -205,7 +205,7 @@ mod tests {
                 count += 1;
             }
         }
-        assert_eq!(count, 152);
+        assert_eq!(count, 153);
     }
 
     #[test]
