@@ -1,23 +1,13 @@
 //! When a record's message arrived in this cluster, and what follows from that: its remaining expiry, and who may get it.
 
-use serde::{Deserialize, Serialize};
-
 use crate::{
     protocol::{
         body::{Expiry, Remaining},
         origin::{MessageKind, SiteOrigin},
     },
-    state::integrations::{Integration, IntegrationRecord, Provenance},
+    state::integrations::{Arrival, Integration, IntegrationRecord, Provenance},
     time::{ClusterTime, MessageTime, WallTime},
 };
-
-/// From feature level 11 on, a record has this if its message expires or comes from a site. Stored by the position of its fields.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Arrival {
-    pub wall: WallTime,
-    pub cluster: ClusterTime,
-    pub kind: MessageKind,
-}
 
 impl<'a> IntegrationRecord<'a> {
     /// Completes the record of a message that arrives `now`. Without a wall clock, as below feature level 11, it stays as it is.

@@ -17,11 +17,10 @@ mod record;
 mod status;
 mod stream_record;
 
-pub use arrival::Arrival;
 pub use edit::IntegrationEdit;
 pub use event::{ClientPeer, ConnectionChange, ConnectionEvent, DisconnectReason};
 pub use integration::{EncodedTarget, Integration, IntegrationSettings, StreamConnection};
 pub use integrations::{IntegrationRoutes, Integrations, Record};
 pub use provenance::Provenance;
-pub use record::{Failure, IntegrationRecord, MessageId};
+pub use record::{Arrival, Failure, IntegrationRecord, MessageId};
 pub use status::{ForwardingReport, Health, IntegrationStatus, RemoteOrigins};

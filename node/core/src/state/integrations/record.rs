@@ -12,9 +12,9 @@ use siphasher::{
 
 use crate::{
     ids::{LogPosition, ResourceId},
-    protocol::{body::BodyRef, codec::QoS},
+    protocol::{body::BodyRef, codec::QoS, origin::MessageKind},
     state::{
-        integrations::{Arrival, ConnectionEvent, Integration, Provenance},
+        integrations::{ConnectionEvent, Integration, Provenance},
         spools::Block,
     },
     time::{ClusterTime, WallTime},
@@ -80,6 +80,14 @@ enum ExtendedQos<'a> {
         Arrival,
         Option<(Provenance, Option<LogPosition>, u64)>,
     ),
+}
+
+/// From feature level 11 on, a record has this if its message expires or comes from a site. Stored by the position of its fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Arrival {
+    pub wall: WallTime,
+    pub cluster: ClusterTime,
+    pub kind: MessageKind,
 }
 
 /// Why a message became a dead letter.

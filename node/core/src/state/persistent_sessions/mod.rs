@@ -46,7 +46,8 @@ pub(crate) use message::topic_hash;
 pub use message::{Content, ContentReadError, ContentStore, Message};
 pub use message_counts::Counts;
 pub(crate) use packet_ids::PacketIds;
-pub use persistent_session::{PersistentSession, SessionLimits};
+pub(crate) use persistent_session::UNKNOWN_POSITION;
+pub use persistent_session::{PersistentSession, SessionLimits, Unreported};
 pub use queued_filters::{Match, QueuedFilter};
 pub(crate) use restore::Messages;
 pub use restore::Record;
@@ -58,8 +59,6 @@ pub(crate) use sessions::SessionStart;
 pub(crate) use sessions::TooManySessions;
 pub use subscription::{PersistentSubscription, SessionNumber};
 pub use subscription_changes::SessionFilters;
-pub(crate) use unreported::UNKNOWN_POSITION;
-pub use unreported::Unreported;
 
 /// How many messages a client may leave unacknowledged, unless its claim asks for more. Apply never drops one of these from a
 /// full queue. With the feature `plant` it is small, so that the few messages of a simulation reach it.

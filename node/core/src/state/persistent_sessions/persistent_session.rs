@@ -10,7 +10,7 @@ use crate::{
     limits::Limits,
     protocol::codec::{PacketId, QoS},
     state::persistent_sessions::{
-        PersistentSubscription, SessionFilters, Unreported,
+        PersistentSubscription, SessionFilters,
         subscription_changes::{Place, SubscriptionChange},
     },
     time::WallTime,
@@ -136,5 +136,28 @@ impl PersistentSession {
             now: Arc::clone(&self.subscriptions),
             changes: self.changes.clone(),
         }
+    }
+}
+
+/// The position in the release of a connection that has passed over messages without sending them.
+pub(crate) const UNKNOWN_POSITION: u64 = u64::MAX;
+
+/// The positions from `from` to below [`PersistentSession::sent`]. Stored by the position of its fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unreported {
+    pub(super) from: u64,
+    /// [`PersistentSession::sent`] without the last connection, whose report can still come in a handover.
+    pub(super) sent_before: u64,
+}
+
+impl PersistentSession {
+    /// Below this position, the delivery of the messages is known to have begun.
+    pub(super) fn begun(&self) -> u64 {
+        self.unreported.as_ref().map_or(self.sent, |one| one.from)
+    }
+
+    /// To be called after `sent` has changed.
+    pub(super) fn set_unreported(&mut self, from: u64, sent_before: u64) {
+        self.unreported = (from < self.sent).then(|| Box::new(Unreported { from, sent_before }));
     }
 }

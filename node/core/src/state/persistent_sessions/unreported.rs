@@ -6,34 +6,9 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
 use crate::state::persistent_sessions::{
-    PersistentSession, PersistentSessions, SessionNumber, tick::Tick,
+    PersistentSessions, SessionNumber, UNKNOWN_POSITION, tick::Tick,
 };
-
-/// The position in the release of a connection that has passed over messages without sending them.
-pub(crate) const UNKNOWN_POSITION: u64 = u64::MAX;
-
-/// The positions from `from` to below [`PersistentSession::sent`]. Stored by the position of its fields.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Unreported {
-    pub(super) from: u64,
-    /// [`PersistentSession::sent`] without the last connection, whose report can still come in a handover.
-    sent_before: u64,
-}
-
-impl PersistentSession {
-    /// Below this position, the delivery of the messages is known to have begun.
-    pub(super) fn begun(&self) -> u64 {
-        self.unreported.as_ref().map_or(self.sent, |one| one.from)
-    }
-
-    /// To be called after `sent` has changed.
-    pub(super) fn set_unreported(&mut self, from: u64, sent_before: u64) {
-        self.unreported = (from < self.sent).then(|| Box::new(Unreported { from, sent_before }));
-    }
-}
 
 impl PersistentSessions {
     pub(crate) fn track_unreported(&mut self) {

@@ -23,6 +23,7 @@ mod nodes;
 mod presence;
 mod record_keys;
 mod replay_batches;
+mod retained_send;
 mod session_grants;
 mod session_limits;
 mod session_owners;

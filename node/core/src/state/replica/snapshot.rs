@@ -135,7 +135,7 @@ enum Record {
     /// Likewise.
     BackupFollower(super::BackupFollower),
     /// Absent before [`FeatureLevel::RELEASE_0_7`].
-    RetainedSend(spools::SpoolId, super::apply::RetainedSend),
+    RetainedSend(spools::SpoolId, super::retained_send::RetainedSend),
     /// Likewise.
     LatestPublish(crate::time::ClusterTime),
 }

@@ -24,12 +24,12 @@ use crate::{
         persistent_sessions::{PersistentSessions, PersistentSubscription, SessionLimits},
         replica::{
             ApplyBug, FeatureLevel, SessionOwner, SpaceLimits,
-            apply::RetainedSend,
             clock::{Clock, LegacyEnd},
             delayed_wills::DelayedWills,
             former_owners::FormerOwners,
             nodes::{Departure, NodeInfo, Nodes},
             presence::{Presence, PresenceChange},
+            retained_send::RetainedSend,
             session_limits::AgreedSessionLimits,
             session_owners::SessionOwners,
         },

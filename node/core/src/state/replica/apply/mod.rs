@@ -47,7 +47,7 @@ mod suspension;
 mod users;
 mod wills;
 
-pub(super) use self::{retained_sends::RetainedSend, spools::COPY_OVERHEAD};
+pub(super) use self::spools::COPY_OVERHEAD;
 use crate::{
     ids::{Incarnation, Index, LogPosition, NodeSlot},
     limits::{BATCH_COMMANDS, WILL_COPY_BYTES},

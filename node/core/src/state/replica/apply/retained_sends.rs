@@ -4,8 +4,6 @@
 //! newer message follows its copy. A retry can still reorder the two, as their keys differ. The forwarding node therefore discards
 //! a copy whose topic has another value by the time it is sent.
 
-use serde::{Deserialize, Serialize};
-
 use crate::{
     ids::{SessionKey, SpaceId},
     limits::RETAINED_COPIES,
@@ -18,7 +16,10 @@ use crate::{
     state::{
         catalog::Conflict,
         integrations::{Arrival, Integration, IntegrationRecord},
-        replica::{Effect, FeatureLevel, LoggedPublish, Replica, apply::CommandContext},
+        replica::{
+            Effect, FeatureLevel, LoggedPublish, Replica, apply::CommandContext,
+            retained_send::RetainedSend,
+        },
         spools::{Block, SpoolId},
     },
     time::WallTime,
@@ -28,15 +29,6 @@ use crate::{
 const STEP_BYTES: u64 = 256 * 1024;
 /// No step is taken while the backlog has this many messages, since live ones wait behind them.
 const BACKLOG_MESSAGES: u64 = 4_096;
-
-/// The progress of one bridge through the retained messages of its space. Stored by the position of its fields.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(in crate::state::replica) struct RetainedSend {
-    /// The last topic that was visited.
-    after: Option<TopicName>,
-    /// Filters that the bridge had before, so the remote has their values.
-    former_filters: Vec<TopicFilter>,
-}
 
 impl Replica {
     /// Whether the bridge with this backlog has retained messages left to copy.
