@@ -47,6 +47,8 @@ pub(super) struct LeaderDuties {
     requested_step: Option<(ClusterTime, Duration)>,
     /// What the shards were last told.
     estimate: Option<ClockEstimate>,
+    /// Whether the last count found that time was missed.
+    is_interrupted: bool,
     synchronization: Synchronization,
     /// When the next sweep, expiry or purge may be proposed while a node lags.
     next_paced: Moment,
@@ -275,7 +277,16 @@ impl LeaderDuties {
         }
         let time = stepped + Duration::from_millis(self.served.since(stepped));
         let lasts = context.config.timing.fence_after;
-        let interrupted_until = self.interrupted_until(context, time, missed);
+        let mut interrupted_until = self.interrupted_until(context, time, missed);
+        let was_interrupted = std::mem::replace(&mut self.is_interrupted, missed.is_some());
+        if let Some(known) = self
+            .estimate
+            .filter(|_| missed.is_some() && !was_interrupted)
+        {
+            // Members of groups notice an interruption by a change of this time, also if an earlier one reaches further.
+            interrupted_until =
+                interrupted_until.max(known.interrupted_until + Duration::from_millis(1));
+        }
         let is_outdated = |known: ClockEstimate| {
             (known.read(context.now), known.interrupted_until) != (time, interrupted_until)
                 || context.now.since(known.at) >= lasts / 2
