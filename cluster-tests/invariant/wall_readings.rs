@@ -18,7 +18,7 @@ pub(crate) struct WallReadings(BTreeMap<(NodeNo, i64), WallReading>);
 struct WallReading {
     /// The last true time at which the node used it.
     last: u64,
-    /// It may have judged the messages that were published up to this time.
+    /// The wall clock may have judged the messages that were published up to this time.
     interrupted_until: ClusterTime,
 }
 

@@ -74,7 +74,7 @@ pub(crate) struct Pub {
 }
 
 impl Pub {
-    /// Its expiry interval in milliseconds. An interval of 0 lasts a second.
+    /// The expiry interval in milliseconds. An interval of 0 lasts a second.
     pub(crate) fn lifetime(&self) -> Option<u64> {
         Some(u64::from(self.metadata.expiry?.max(1)) * 1_000)
     }

@@ -12,7 +12,7 @@ const START: i64 = 1_800_000_000_000;
 pub(crate) const DAY: u64 = 24 * 3_600_000;
 
 impl Simulation {
-    /// The time of day as the node's machine shows it.
+    /// The node's wall clock.
     pub(crate) fn time_of_day(&self, n: NodeNo) -> WallTime {
         let millis = START + self.now.cast_signed() + self.nodes[n].wrong_by;
         WallTime(millis * 1_000_000)

@@ -155,7 +155,7 @@ struct Batch {
     /// Of the next part.
     failures: u32,
     retry_at: Moment,
-    /// Its next part has only withheld messages.
+    /// The batch's next part has only withheld messages.
     is_withheld: bool,
 }
 

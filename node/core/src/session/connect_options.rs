@@ -19,7 +19,7 @@ pub struct ConnectOptions {
     pub wants_reason_strings: bool,
     /// The client sent an empty identifier, and is told the one it got [MQTT-3.2.2-16].
     pub is_client_id_assigned: bool,
-    /// It is the bridge of another Mainstay; see [`origin`].
+    /// The client is the bridge of another Mainstay; see [`origin`].
     pub offers_origins: bool,
 }
 

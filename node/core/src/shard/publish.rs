@@ -51,7 +51,7 @@ struct IncomingPublish<'a> {
     site: Option<&'a SiteOrigin>,
     /// The seconds that [`Self::age`] has taken from the expiry.
     age: u32,
-    /// It has expired while its publisher was held, or on its way from a site.
+    /// The message has expired while its publisher was held, or on its way from a site.
     is_late: bool,
 }
 

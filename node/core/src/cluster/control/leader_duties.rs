@@ -29,7 +29,7 @@ use crate::{
 /// Deleted resources whose remains are removed at once. More would fill the lane that also ends nodes.
 const MAX_PURGES: usize = 8;
 
-/// The shortest time between two steps of the cluster's clock, unless a session ends with the next one. Each step
+/// The shortest time between two steps of the cluster clock, unless a session ends with the next one. Each step
 /// costs a log entry.
 const MIN_CLOCK_STEP: Duration = Duration::from_secs(1);
 

@@ -59,7 +59,7 @@ pub(in crate::shard) struct Origin<'a> {
     /// The integration by which it came in.
     pub(in crate::shard) bridge: Option<SpoolId>,
     pub(in crate::shard) original: Option<&'a Original>,
-    /// Of a message on the connection of another Mainstay's bridge.
+    /// The origin of a message on the connection of another Mainstay's bridge.
     pub(in crate::shard) site: Option<&'a SiteOrigin>,
 }
 

@@ -76,7 +76,7 @@ pub enum IntegrationEdit {
         id: ResourceId,
         messages: u64,
         partition: PartitionId,
-        /// These leave the backlog here, so that the report that follows does not count them as delivered.
+        /// Unsent messages leave the backlog here, so that the report that follows does not count them as delivered.
         unsent: Vec<Range<u64>>,
         /// A replay, and the filtered and unsent messages of that report. Otherwise it would show them as dropped in between.
         replayed: Option<(LogPosition, u64)>,

@@ -35,7 +35,7 @@ pub struct IntegrationRecord<'a> {
     pub topic: &'a str,
     pub qos: QoS,
     pub is_retained: bool,
-    /// Its expiry is the interval at its arrival. Empty for an event.
+    /// The body, with the expiry interval that it had at its arrival. Empty for an event.
     pub body: BodyRef<'a>,
     pub event: Option<ConnectionEvent>,
     /// Of a dead letter, also after it was replayed.

@@ -53,7 +53,7 @@ impl Backlog {
         self.entry(position..self.window_end)
     }
 
-    /// As [`Self::at_or_after`], even if it may not be sent yet.
+    /// The first entry at or after a position, even if it is beyond the send window.
     pub(crate) fn at_or_beyond_window(&self, position: u64) -> Option<(u64, QueueEntry)> {
         self.entry(position..self.next)
     }

@@ -17,7 +17,7 @@ use crate::{
     services::clients::scope::Scope,
 };
 
-/// Also returns how many further items there are.
+/// The result includes the number of items that are not listed.
 pub(super) fn items(
     state: &Replica,
     commands: CommandLine<'_>,
